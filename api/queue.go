@@ -226,6 +226,21 @@ type Backoff struct {
 	Jitter    float64 `json:"jitter"`
 }
 
+// Millis returns the delay after some attempts. The bits of random choose the jitter. Replicas call
+// it while they apply a log, so the same arguments must give the same result in every version.
+func (b *Backoff) Millis(attempts int, random uint64) int64 {
+	delay := float64(b.InitialMS)
+	for i := 1; i < attempts && delay < float64(b.MaxMS); i++ {
+		delay *= b.Factor
+	}
+	delay = min(delay, float64(b.MaxMS))
+
+	// The 53 high bits, scaled to -1 to 1. The explicit conversion prevents a fused multiply-subtract
+	// instruction, which would round differently.
+	delay *= 1 + float64(b.Jitter*(float64(random>>11)/(1<<52)-1))
+	return int64(delay)
+}
+
 // RateLimit allows Burst leases at once, and PerSecond on average. If PerSecond is 0, there is no
 // limit.
 type RateLimit struct {

@@ -2,21 +2,17 @@ package admission
 
 import (
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/service"
 )
 
-const (
-	// The time between two attempts of Await doubles from awaitBackoffMin to awaitBackoffMax.
-	awaitBackoffMin = 2 * time.Millisecond
-	awaitBackoffMax = 100 * time.Millisecond
+// awaitTimeMax limits Await, also if the context has no deadline.
+const awaitTimeMax = 5 * time.Minute
 
-	// awaitTimeMax limits Await, also if the context has no deadline.
-	awaitTimeMax = 5 * time.Minute
-)
+// awaitBackoff is the time between two attempts of Await.
+var awaitBackoff = service.Backoff{First: 3 * time.Millisecond, Max: 150 * time.Millisecond}
 
 // Await makes a request wait for something that other requests will soon return, such as memory. It
 // calls take until the result is no error of KindOverloaded. Such an error must mean that take has
@@ -37,8 +33,8 @@ func Await(ctx context.Context, take func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 
-	for backoff := awaitBackoffMin; api.KindOf(err) == api.KindOverloaded; backoff = min(2*backoff, awaitBackoffMax) {
-		if service.Sleep(ctx, backoff/2+rand.N(backoff)) != nil {
+	for failures := 1; api.KindOf(err) == api.KindOverloaded; failures++ {
+		if service.Sleep(ctx, awaitBackoff.After(failures)) != nil {
 			break
 		}
 		err = take()

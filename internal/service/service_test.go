@@ -86,18 +86,22 @@ func TestAligned(t *testing.T) {
 }
 
 func TestBackoff(t *testing.T) {
-	f := func(failures int, full time.Duration) {
+	f := func(jitter float64, failures int, least, most time.Duration) {
 		t.Helper()
-		for range 100 {
-			if got := (Backoff{10, 100}).After(failures); got < full/2 || got > full {
-				t.Fatalf("after %d failures: %d, want %d or up to half less", failures, got, full)
-			}
+		var waits []time.Duration
+		for range 2000 {
+			waits = append(waits, Backoff{First: 10, Max: 50, Jitter: jitter}.After(failures))
+		}
+		if from, to := slices.Min(waits), slices.Max(waits); from != least || to != most {
+			t.Errorf("after %d failures: got waits from %d to %d, want from %d to %d", failures, from, to, least, most)
 		}
 	}
-	f(1, 10)
-	f(4, 80)
-	f(5, 100)
-	f(1000, 100)
+	f(0, 1, 5, 10)
+	f(0, 3, 20, 40)
+	f(0, 4, 25, 50)
+	f(0, 1000, 25, 50)
+	f(0.2, 1, 8, 10)
+	f(0.2, 1000, 40, 50)
 }
 
 func TestLastError(t *testing.T) {

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"math/rand/v2"
@@ -64,17 +65,21 @@ func Aligned(d time.Duration) time.Duration {
 func UntilSecond() time.Duration { return time.Second - time.Duration(time.Now().Nanosecond()) }
 
 // Backoff is the time between the attempts of a request. It doubles from First up to Max.
-type Backoff struct{ First, Max time.Duration }
+type Backoff struct {
+	First, Max time.Duration
+	// Jitter is the largest share of a wait that is left out at random, so that requests which failed
+	// together are not retried together. 0: a half.
+	Jitter float64
+}
 
-// After returns how long to wait after some failures, at least one. It leaves out a random part of
-// up to half, so that requests which failed together are not retried together.
+// After returns how long to wait after some failures, at least one.
 func (b Backoff) After(failures int) time.Duration {
 	full := b.First
 	for i := 1; i < failures && full < b.Max; i++ {
 		full *= 2
 	}
 	full = min(full, b.Max)
-	return full - rand.N(full/2+1)
+	return full - rand.N(time.Duration(float64(full)*cmp.Or(b.Jitter, 0.5))+1)
 }
 
 // LastError lets a loop log an error that lasts only once.

@@ -152,12 +152,13 @@ func (g *Gossip) missing(n int) []string {
 
 // joinLoop tries the seeds until this node has found another node.
 func (g *Gossip) joinLoop() {
-	for delay := joinDelayMin; ; delay = min(2*delay, joinDelayMax) {
+	backoff := service.Backoff{First: joinDelayMin, Max: joinDelayMax}
+	for failures := 1; ; failures++ {
 		missing := g.missing(seedsMax)
 		if slices.ContainsFunc(missing, g.join) || len(missing) == 0 || g.nodes() > 1 {
 			return
 		}
-		if service.Sleep(g.ctx, delay/2+rand.N(delay/2)) != nil {
+		if service.Sleep(g.ctx, backoff.After(failures)) != nil {
 			return
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -37,16 +35,15 @@ const (
 	progressEvery = 500 * time.Millisecond
 
 	// callTimeout is the timeout for one call to the scheduler about a task. Together with
-	// callAttempts and newCallBackoff it determines how long an outage of the scheduler may last.
+	// callAttempts and callBackoff it determines how long an outage of the scheduler may last.
 	callTimeout       = 5 * time.Second
 	urgentCallTimeout = time.Second // once the process must be killed without delay
 	callAttempts      = 8
 )
 
-// newCallBackoff returns the delays between failed calls to the scheduler.
-func newCallBackoff() backoff.BackOff {
-	return &backoff.ExponentialBackOff{InitialInterval: 50 * time.Millisecond, Multiplier: 2, MaxInterval: 2 * time.Second}
-}
+// callBackoff is the time between failed calls to the scheduler. The waits of one call add up to
+// more than five seconds.
+var callBackoff = service.Backoff{First: 65 * time.Millisecond, Max: 2500 * time.Millisecond, Jitter: 0.2}
 
 // agent is one process, from its start to its end. See live for the stages.
 type agent struct {
@@ -224,7 +221,6 @@ func (a *agent) register(ctx context.Context) error {
 // persist calls fn until it succeeds, fails for good, or has failed callAttempts times. Once the
 // context calm is done, persist makes only one short attempt.
 func (a *agent) persist(calm context.Context, what string, fn func(context.Context) error) (err error) {
-	delays := newCallBackoff()
 	for attempt := 1; ; attempt++ {
 		limit := callTimeout
 		if calm.Err() != nil {
@@ -236,7 +232,7 @@ func (a *agent) persist(calm context.Context, what string, fn func(context.Conte
 		if err == nil || attempt == callAttempts || !transient(err) || calm.Err() != nil {
 			break
 		}
-		_ = service.Sleep(calm, delays.NextBackOff())
+		_ = service.Sleep(calm, callBackoff.After(attempt))
 	}
 	if err != nil && api.CodeOf(err) == "" {
 		a.logger.Warn("could not "+what, "error", err)
@@ -299,7 +295,7 @@ func (a *agent) work() {
 // lease leases tasks whenever there is room, until the context polling is done.
 func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 	permits := make(chan struct{}, a.capacity)
-	delays := newCallBackoff()
+	failures := 0
 	for {
 		n := a.takePermits(polling, permits)
 		if n == 0 {
@@ -330,7 +326,7 @@ func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 			})
 		}
 		if err == nil {
-			delays.Reset()
+			failures = 0
 			continue
 		}
 		if polling.Err() != nil {
@@ -342,7 +338,8 @@ func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 		if err != nil {
 			a.logger.Warn("could not lease tasks", "error", err)
 		}
-		_ = service.Sleep(polling, delays.NextBackOff())
+		failures++
+		_ = service.Sleep(polling, callBackoff.After(failures))
 	}
 }
 

@@ -3,7 +3,6 @@ package pool
 import (
 	"context"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -304,7 +303,7 @@ func (p *pool) died(a *agent, reason string, cause error, counts bool) {
 	window := time.Duration(r.WindowSeconds) * time.Second
 	p.deaths = append(slices.DeleteFunc(p.deaths, func(t time.Time) bool { return now.Sub(t) > window }), now)
 	if len(p.deaths) <= r.Max {
-		p.notBefore = now.Add(restartBackoff(r.Backoff, len(p.deaths)))
+		p.notBefore = now.Add(time.Duration(r.Backoff.Millis(len(p.deaths), rand.Uint64())) * time.Millisecond)
 		return
 	}
 	p.failed = fmt.Sprintf("%d processes ended within %d seconds, the last one by %s",
@@ -314,13 +313,6 @@ func (p *pool) died(a *agent, reason string, cause error, counts bool) {
 	}
 	p.deaths, p.notBefore = nil, now.Add(window)
 	logger.Error("the pool failed and pauses", "reason", p.failed, "retry_in", window.String())
-}
-
-// restartBackoff returns the delay before the next start after n deaths.
-func restartBackoff(b api.Backoff, n int) time.Duration {
-	ms := min(float64(b.InitialMS)*math.Pow(b.Factor, float64(n-1)), float64(b.MaxMS))
-	ms *= 1 + b.Jitter*(2*rand.Float64()-1)
-	return time.Duration(ms * float64(time.Millisecond))
 }
 
 // noteWarm sets warmed once enough agents are ready. It must be called whenever an agent becomes

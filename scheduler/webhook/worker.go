@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"math/rand/v2"
 	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -359,11 +359,7 @@ func (w *worker) slowDown(err error, began, now time.Time) {
 
 // backoffAfter returns the backoff after a number of failures.
 func backoffAfter(failures int, most time.Duration) time.Duration {
-	backoff := most
-	if doublings := failures - 1; doublings < 20 {
-		backoff = min(backoffMin<<doublings, most)
-	}
-	return backoff - time.Duration(rand.Int64N(int64(backoff/5)))
+	return service.Backoff{First: backoffMin, Max: most, Jitter: 0.2}.After(failures)
 }
 
 // warn logs a problem, but only once in warnInterval.

@@ -79,16 +79,7 @@ func (h *History) KeepAttempt(a api.Attempt) {
 // Backoff returns the delay after an attempt, in milliseconds. Its jitter is derived from the
 // task's id, so that every replica computes the same delay.
 func Backoff(b api.Backoff, id api.TaskID, attempt, series int) int64 {
-	backoff := float64(b.InitialMS)
-	for i := 1; i < series && backoff < float64(b.MaxMS); i++ {
-		backoff *= b.Factor
-	}
-	backoff = min(backoff, float64(b.MaxMS))
-	seed := xxh3.HashSeed(id[:], uint64(attempt))
-	// The hash's 53 high bits, scaled to -1 to 1. The explicit conversion prevents a fused
-	// multiply-subtract instruction, which would round differently.
-	backoff *= 1 + float64(b.Jitter*(float64(seed>>11)/(1<<52)-1))
-	return int64(backoff)
+	return b.Millis(series, xxh3.HashSeed(id[:], uint64(attempt)))
 }
 
 // NewTaskIDs returns n ascending ids of version 7 (RFC 9562) for one moment.
