@@ -2,8 +2,8 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"strings"
 )
 
 // ScopeSelector is the JSON form of a MemoryScope in a request. Decoding refuses a part that is
@@ -23,10 +23,12 @@ func (s *ScopeSelector) UnmarshalJSON(b []byte) error {
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode((*parts)(s)); err != nil {
-		if KindOf(err) == KindInternal {
-			err = Errorf(KindInvalid, "scope: %s", strings.TrimPrefix(err.Error(), "json: "))
+		if KindOf(err) != KindInternal {
+			return err
 		}
-		return err
+		// The decoder has no type for the error of an unknown field, so look for one here.
+		_, wrong := object(b, "scope", "user_id", "agent_id", "session_id", "run_id")
+		return cmp.Or(wrong, wrongForm(err, "scope", "an object", b))
 	}
 	if *s == (ScopeSelector{}) {
 		return selectsNobody(b)

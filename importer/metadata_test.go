@@ -27,6 +27,7 @@ func TestFrontMatter(t *testing.T) {
 	f("a: 1", `"source":"a.md"`)
 	f("source:", `"source":"a.md"`)
 	f("source: https://example.com/a", `"source":"https://example.com/a"`)
+	f("a: [1", "not valid YAML: [2:4] sequence end token ']' not found{") // no quote follows
 	f("a sentence", "no list of keys")
 	f("a: &x 1\nb: *x", "alias")
 	f("a: "+strings.Repeat("x", 8<<10), "more than")

@@ -146,7 +146,7 @@ func execute(s *session, args, environ []string) int {
 		return exitOK
 	}
 	interrupted := errors.Is(err, context.Canceled) && s.Ctx.Err() != nil
-	if interrupted && err.Error() == context.Canceled.Error() { // there is nothing else to say
+	if interrupted && onlyCanceled(err) { // there is nothing else to say
 		err = errors.New("interrupted")
 	}
 	fmt.Fprintln(s.Stderr, "vectord:", describeError(command, err)+adviseOnCollection(s.Ctx, command, err))
@@ -157,6 +157,15 @@ func execute(s *session, args, environ []string) int {
 		return exitTaskFailed
 	}
 	return exitError
+}
+
+// onlyCanceled reports whether err adds nothing to context.Canceled.
+func onlyCanceled(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		parts := joined.Unwrap()
+		return len(parts) == 1 && onlyCanceled(parts[0])
+	}
+	return errors.Is(err, context.Canceled) && errors.Unwrap(err) == nil
 }
 
 // newParser returns a parser that fills in c, and calls exit instead of ending the process.

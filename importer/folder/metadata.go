@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strings"
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/lexer"
@@ -57,8 +56,7 @@ func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {
 		err = yaml.NodeToValue(file.Docs[0].Body, &value)
 	}
 	if err != nil {
-		reason, _, _ := strings.Cut(err.Error(), "\n") // the rest quotes the text
-		return errors.New("it is not valid YAML: " + reason)
+		return errors.New("it is not valid YAML: " + yaml.FormatError(err, false, false)) // without a quote of the text
 	}
 	object, err := json.Marshal(value)
 	if err != nil || value == nil {

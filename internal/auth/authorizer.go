@@ -171,8 +171,11 @@ func (a *Authorizer) parse(text string, signers []string, keyOf func(signer stri
 		_, err = valid.check(false)
 		return claims, valid, err
 	}
-	return nil, nil, &Denial{BadToken, token.ErrSignature.Error()}
+	return nil, nil, errSignature
 }
+
+// errSignature denies a token or a ticket that none of the signers has signed.
+var errSignature error = &Denial{BadToken, token.ErrSignature.Error()}
 
 // Authorize returns an error if the caller does not have the permission that an operation needs.
 // Otherwise it returns the name of the collection that the operation must use. If the caller may

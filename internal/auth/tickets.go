@@ -101,8 +101,7 @@ func (a *Authorizer) readRunTicket(text string) (Caller, error) {
 
 	head := strings.TrimSuffix(text, signed)
 	claims, valid, err := a.parse(signed, signers, func(signer string) string { return ticketKey(signer, head) })
-	var denied *Denial
-	if errors.As(err, &denied) && denied.Text == token.ErrSignature.Error() {
+	if errors.Is(err, errSignature) {
 		return Caller{}, errForeign
 	}
 	if err != nil {

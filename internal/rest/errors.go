@@ -60,9 +60,8 @@ func (field absent) Unwrap() error { return missing(string(field)) }
 func bodyError(err error) error {
 	var syntactic *jsontext.SyntacticError
 	if errors.As(err, &syntactic) {
-		cause := strings.TrimPrefix(syntactic.Err.Error(), "jsontext: ")
-		return InBody(api.Errorf(api.KindInvalid, "%s%s at byte %d",
-			at(syntactic.JSONPointer), cause, syntactic.ByteOffset))
+		return InBody(api.Errorf(api.KindInvalid, "%s%v at byte %d",
+			at(syntactic.JSONPointer), syntactic.Err, syntactic.ByteOffset))
 	}
 	var semantic *jsonv2.SemanticError
 	if !errors.As(err, &semantic) {

@@ -15,8 +15,8 @@ import (
 // StoreBytesMax bounds the size of the entries in one StoreLogs.
 const StoreBytesMax = 1 << 30
 
-// errNotFound is Get's error for a missing value. hashicorp/raft compares its text.
-var errNotFound = errors.New("not found")
+// ErrNotFound is Get's error for a missing value. hashicorp/raft compares its text.
+var ErrNotFound = errors.New("not found")
 
 // Group keeps the log, term and vote of one Raft group, as a raft.LogStore and a raft.StableStore.
 // Its methods may be called from any goroutine. Reads do not wait for writes, and see only what is
@@ -195,8 +195,7 @@ func (g *Group) Set(key, value []byte) error {
 	})
 }
 
-// Get returns a value. If there is none, the text of the error is "not found", as hashicorp/raft
-// expects.
+// Get returns a value. If there is none, the error is ErrNotFound.
 func (g *Group) Get(key []byte) ([]byte, error) {
 	err := g.store.failure()
 	var row []byte
@@ -204,7 +203,7 @@ func (g *Group) Get(key []byte) ([]byte, error) {
 		row, err = g.table.value(key)
 	}
 	if err == nil && row == nil {
-		return nil, errNotFound
+		return nil, ErrNotFound
 	}
 	var value []byte
 	if err == nil {
@@ -225,7 +224,7 @@ func (g *Group) SetUint64(key []byte, value uint64) error {
 func (g *Group) GetUint64(key []byte) (uint64, error) {
 	value, err := g.Get(key)
 	switch {
-	case errors.Is(err, errNotFound):
+	case errors.Is(err, ErrNotFound):
 		return 0, nil
 	case err != nil:
 		return 0, err

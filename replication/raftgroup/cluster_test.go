@@ -27,6 +27,7 @@ import (
 	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil"
+	"github.com/vectord/vectord/replication/logstore"
 )
 
 // bubble runs a test of a cluster in virtual time, so its result does not depend on the speed of
@@ -586,7 +587,7 @@ func (m *memLogs) Get(k []byte) ([]byte, error) {
 	defer m.mu.Unlock()
 	v, ok := m.values[string(k)]
 	if !ok {
-		return nil, errors.New("not found")
+		return nil, logstore.ErrNotFound
 	}
 	return []byte(v), nil
 }

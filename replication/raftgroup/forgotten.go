@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/replication/logstore"
 )
 
 // Raft relies on a majority of voters that remembers every acknowledged entry and every vote. A
@@ -85,7 +86,7 @@ func (g *Group) noteStart() error {
 	}
 	g.forgotten.Store(forgotten != 0)
 	starts, err := g.o.Logs.Get(keyStarts)
-	if err != nil && err.Error() != "not found" { // hashicorp/raft's convention for a missing key
+	if err != nil && !errors.Is(err, logstore.ErrNotFound) {
 		return err
 	}
 	return g.setStarts(binary.AppendFixed64(slices.Clone(starts), rand.Uint64()|1))
