@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 type backupCmd struct {
@@ -69,21 +70,10 @@ func (c *backupCmd) Run(s *session, server *client.Client) error {
 
 // save writes a file. The file appears under its name only when it is complete.
 func save(path string, content io.Reader) error {
-	temp := path + ".tmp"
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
+	return durable.SaveFile(path, durable.SaveOptions{Sync: true, Temp: path + ".tmp"}, func(w io.Writer) error {
+		_, err := io.Copy(w, content)
 		return err
-	}
-	if _, err = io.Copy(f, content); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(temp, path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(temp))
-	}
-	return nil
+	})
 }
 
 // report prints where the backup was written, and the collections that are incomplete in it.

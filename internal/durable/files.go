@@ -2,8 +2,10 @@ package durable
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -43,7 +45,65 @@ func ReplaceFile(fsys vfs.FS, path, temp string, write func(File) error) error {
 	if err != nil {
 		return err
 	}
-	if err = write(f); err == nil {
+	if err := install(fsys, f, temp, path, true, func() error { return write(f) }); err != nil {
+		return err
+	}
+	return SyncDir(fsys, fsys.PathDir(path))
+}
+
+// SaveOptions say how SaveFile writes a file.
+type SaveOptions struct {
+	// Mode has the permissions of the file. 0: only its owner may read and write it. Until the file is
+	// complete, only its owner may read it in any case.
+	Mode fs.FileMode
+	// Sync makes the content durable before the file gets its name, so that a power cut leaves the
+	// old file or the new one. false: it may leave a damaged one.
+	Sync bool
+	// Temp is the path of the unfinished file, in the same directory. The next call overwrites what a
+	// crash leaves there. Empty: a unique name, so that several processes may save the file at once.
+	Temp string
+}
+
+// SaveFile creates or replaces a file outside the data directory, so that no reader sees a part of
+// it. If it fails, the file is as before. Unlike ReplaceFile, it does not sync the directory, which
+// a user's directory may not allow.
+func SaveFile(path string, o SaveOptions, write func(io.Writer) error) (err error) {
+	var f *os.File
+	if o.Temp == "" {
+		f, err = os.CreateTemp(filepath.Dir(path), ".vectord-")
+	} else {
+		f, err = os.OpenFile(o.Temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, fileMode)
+	}
+	if err != nil {
+		return err
+	}
+
+	return install(OS, f, f.Name(), path, o.Sync, func() error {
+		if err := write(f); err != nil || o.Mode == 0 {
+			return err
+		}
+		return f.Chmod(o.Mode)
+	})
+}
+
+// SaveBytes is SaveFile for content that is in memory.
+func SaveBytes(path string, o SaveOptions, content []byte) error {
+	return SaveFile(path, o, func(w io.Writer) error {
+		_, err := w.Write(content)
+		return err
+	})
+}
+
+type syncCloser interface {
+	Sync() error
+	Close() error
+}
+
+// install fills and closes f, the new file at temp, and renames it to path. After an error, it
+// removes the file.
+func install(fsys vfs.FS, f syncCloser, temp, path string, sync bool, fill func() error) error {
+	err := fill()
+	if err == nil && sync {
 		err = f.Sync()
 	}
 	closeErr := f.Close()
@@ -53,13 +113,13 @@ func ReplaceFile(fsys vfs.FS, path, temp string, write func(File) error) error {
 	if err == nil {
 		err = fsys.Rename(temp, path)
 	}
+
 	if err != nil {
 		if removeErr := fsys.Remove(temp); !errors.Is(removeErr, fs.ErrNotExist) {
 			err = errors.Join(err, removeErr)
 		}
-		return err
 	}
-	return SyncDir(fsys, fsys.PathDir(path))
+	return err
 }
 
 // WriteFile is ReplaceFile for content that is in memory. It also creates the file's directory if

@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 
 	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 // queries is the number of test images that serve as queries.
@@ -68,19 +69,14 @@ func convert(from, to string, limit int) (n int, err error) {
 		return 0, err
 	}
 	defer in.Close()
-	out, err := os.CreateTemp(filepath.Dir(to), ".mnist-*")
-	if err != nil {
-		return 0, err
-	}
-	defer os.Remove(out.Name()) // fails after the file has been renamed
-	defer out.Close()
-	if n, err = copyImages(out, in, limit); err != nil {
-		return n, fmt.Errorf("%s: %w", from, err)
-	}
-	if err := errors.Join(out.Chmod(0o644), out.Close()); err != nil {
-		return n, err
-	}
-	return n, os.Rename(out.Name(), to)
+
+	err = durable.SaveFile(to, durable.SaveOptions{Mode: 0o644}, func(out io.Writer) error {
+		if n, err = copyImages(out, in, limit); err != nil {
+			return fmt.Errorf("%s: %w", from, err)
+		}
+		return nil
+	})
+	return n, err
 }
 
 func copyImages(out io.Writer, in io.Reader, limit int) (n int, err error) {

@@ -20,6 +20,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/table"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 const (
@@ -236,21 +237,15 @@ func (e *Embedding) WriteSample(w io.Writer, words int) error {
 // writeFile writes one row for each chosen word to a file. The file gets its final name only when
 // it is complete.
 func (e *Embedding) writeFile(path string, chosen func(i int) bool, appendRow func(dst []byte, i int) []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), ".words-*")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // fails after the file has been renamed
-	w := bufio.NewWriterSize(f, 1<<20)
-	var row []byte
-	for i := range e.Words {
-		if chosen(i) {
-			row = appendRow(row[:0], i)
-			w.Write(row) // Flush returns the first error
+	return durable.SaveFile(path, durable.SaveOptions{Mode: 0o644}, func(f io.Writer) error {
+		w := bufio.NewWriterSize(f, 1<<20)
+		var row []byte
+		for i := range e.Words {
+			if chosen(i) {
+				row = appendRow(row[:0], i)
+				w.Write(row) // Flush returns the first error
+			}
 		}
-	}
-	if err := errors.Join(w.Flush(), f.Chmod(0o644), f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+		return w.Flush()
+	})
 }

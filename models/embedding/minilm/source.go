@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/models/embedding/hub"
 )
 
@@ -64,7 +65,8 @@ func (s Source) Fetch(ctx context.Context) (string, error) {
 	if err := verify(bytes.NewReader(converted.Bytes()), s.pinned().convertedSum); err != nil {
 		return "", fmt.Errorf("convert the weights: %w", err)
 	}
-	if err := replaceFile(path, converted.Bytes()); err != nil {
+	// The file needs no fsync, because Cached notices damage from a power cut.
+	if err := durable.SaveBytes(path, durable.SaveOptions{Mode: 0o644}, converted.Bytes()); err != nil {
 		return "", fmt.Errorf("cache the weights: %w", err)
 	}
 	return path, nil
@@ -150,21 +152,4 @@ func verify(from io.Reader, want string) error {
 		return fmt.Errorf("the SHA-256 sum is %s, expected %s", got, want)
 	}
 	return nil
-}
-
-// replaceFile writes a file under a unique name and renames it. It needs no fsync, because Cached
-// notices a file that a power cut has damaged.
-func replaceFile(path string, content []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Chmod(0o644), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		_ = os.Remove(f.Name()) // the first error says more
-	}
-	return err
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/durable"
 )
 
 const (
@@ -148,21 +149,10 @@ func replaceFile(path string, content []byte, d durability) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(filepath.Dir(path), ".vectord-")
-	if err != nil {
-		return err
-	}
-	defer os.Remove(f.Name()) // it is gone after a success
 
-	_, err = f.Write(content)
-	if info, missing := os.Stat(path); err == nil && missing == nil {
-		err = f.Chmod(info.Mode().Perm())
+	o := durable.SaveOptions{Sync: d == synced}
+	if info, err := os.Stat(path); err == nil {
+		o.Mode = info.Mode().Perm()
 	}
-	if err == nil && d == synced {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	return os.Rename(f.Name(), path)
+	return durable.SaveBytes(path, o, content)
 }
