@@ -222,7 +222,11 @@ fuzz: ## Run every fuzz target for FUZZTIME, FUZZJOBS at once
 	@GO=$(GO) tools/fuzz $(FUZZTIME) $(FUZZJOBS)
 
 .PHONY: check
-check: check-format check-imports check-tidy check-generated check-lint check-types check-python check-web check-workflows ## Everything short of running the tests
+check: check-format check-imports check-tidy check-generated check-lint check-scripts check-types check-python check-typescript check-web check-workflows ## Everything short of running the tests; installs its checkers
+
+.PHONY: checkers
+checkers:
+	@GO=$(GO) tools/install checkers
 
 .PHONY: check-format
 check-format: ## Is every Go file as gofmt writes it?
@@ -238,28 +242,41 @@ check-tidy: ## Are go.mod and go.sum what the imports need?
 	$(GO) mod tidy -diff
 
 .PHONY: check-generated
-check-generated: ## Is generated code what its generator writes today?
+check-generated: checkers ## Is generated code what its generator writes today? If not, this writes it
 	@GO=$(GO) tools/generated
 
 .PHONY: check-lint
 check-lint: ## go vet and golangci-lint
 	$(GO) tool -modfile=tools/go.mod golangci-lint run ./...
 
+.PHONY: check-scripts
+check-scripts: checkers ## Do the linters find nothing in Python, TypeScript, JavaScript, shell and the nested Go modules?
+	GO=$(GO) tools/lint
+	GO=$(GO) tools/checkers/test
+
 .PHONY: check-types
 check-types: ## Do the types of all packages and tests fit on other platforms?
 	cd tools && $(GO) run ./typecheck .. $(PLATFORMS)
 
 .PHONY: check-python
-check-python: ## Does pyright find nothing in the Python client? Skipped where pyright is not installed
-	@if command -v pyright >/dev/null; then pyright --pythonpath "$$(ls $(CACHE)/clients-python/bin/python 2>/dev/null || command -v python3)" --project clients/python; else echo "skipped: pyright is not installed; pip install pyright"; fi
+check-python: checkers ## Do the types of the Python client fit, also to the frameworks of its adapters?
+	@tools/install python test/clients/python/requirements.txt $(CACHE)/clients-python
+	tools/checkers/node_modules/.bin/pyright --pythonpath $(CACHE)/clients-python/bin/python --project clients/python
+
+.PHONY: check-typescript
+check-typescript: ## Do the types of the TypeScript client and of the web console fit?
+	@tools/install npm clients/typescript web test/web
+	clients/typescript/node_modules/.bin/tsc --noEmit --project clients/typescript
+	test/web/node_modules/.bin/tsc --project web
 
 .PHONY: check-web
 check-web: ## Can the web console be built, and is it small enough?
+	@tools/install npm web
 	tools/web
 
 .PHONY: check-workflows
-check-workflows: ## Does actionlint find nothing in .github/workflows? Skipped where it is not installed
-	@if command -v actionlint >/dev/null; then actionlint; else echo "skipped: actionlint is not installed; go install github.com/rhysd/actionlint/cmd/actionlint@latest"; fi
+check-workflows: checkers ## Does actionlint find nothing in .github/workflows?
+	$(CACHE)/checkers/bin/actionlint -shellcheck $(CACHE)/checkers/bin/shellcheck .github/workflows/*.yml
 
 .PHONY: vuln
 vuln: ## Does the code call anything with a known vulnerability? Needs a connection to vuln.go.dev
@@ -412,4 +429,4 @@ data-fashion-mnist:
 
 .PHONY: clean
 clean: ## Remove what the other targets built; ./data stays
-	rm -rf bin $(CACHE) models/embedding/minilm/model.safetensors web/dist/{assets,index.html,licenses.txt} web/node_modules test/web/node_modules test/mcp/node_modules test/assistants/node_modules test/clients/node_modules test/clients/js-1.18/node_modules bench/peers/node_modules clients/typescript/node_modules clients/typescript/bench/node_modules clients/typescript/dist
+	rm -rf bin $(CACHE) models/embedding/minilm/model.safetensors web/dist/{assets,index.html,licenses.txt} web/node_modules tools/checkers/node_modules test/web/node_modules test/mcp/node_modules test/assistants/node_modules test/clients/node_modules test/clients/js-1.18/node_modules bench/peers/node_modules clients/typescript/node_modules clients/typescript/bench/node_modules clients/typescript/dist

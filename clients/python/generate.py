@@ -1,10 +1,8 @@
-"""Writes the generated files of this package: run it after a change of _async or of the API's
-schemas.
-
-    pip install datamodel-code-generator ruff unasync && python clients/python/generate.py
+"""Writes the generated files of this package. `make check-generated` installs its tools and runs it:
+do that after a change of _async or of the API's schemas.
 
 `_schemas.py` has the server's answers, `settings.py` the options of requests, and `_sync` is
-`_async` without async and await. `make check-generated` runs this if both tools are installed.
+`_async` without async and await.
 """
 
 from __future__ import annotations
