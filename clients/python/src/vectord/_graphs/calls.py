@@ -23,7 +23,9 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from .._worker.journal import WITHIN, Journal, digest, latest_step
+from .._worker.journal import Journal
+from .._worker.journal.names import WITHIN, digest
+from .._worker.journal.state import latest_step
 from .identities import Identity
 
 PATIENCE_SECONDS = 10.0

@@ -25,7 +25,8 @@ from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError,
 
 from .. import AsyncRunningTask, Fail, StepPolicy, errors
 from .._adapters import Streamed, fitted, setting
-from .._worker.journal import Journal, latest_step
+from .._worker.journal import Journal
+from .._worker.journal.state import latest_step
 from . import calls, counts
 from .hooks import Future, Work, Write
 from .questions import AudienceOption, Questions

@@ -24,7 +24,8 @@ from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
 from langgraph.pregel import Pregel
 
 from .. import AsyncRunningTask, Fail
-from .._worker.journal import WITHIN, Journal
+from .._worker.journal import Journal
+from .._worker.journal.names import WITHIN
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step

@@ -30,7 +30,7 @@ from pydantic_ai import (
 
 from .. import _snapshots
 from .._adapters import parsed
-from .._worker.journal import latest_step
+from .._worker.journal.state import latest_step
 from . import steps
 
 DEPTH_MAX = 16  # to which deps are compared

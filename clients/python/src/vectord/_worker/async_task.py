@@ -16,7 +16,9 @@ from .._options import ChildOptions
 from . import callers, inputs, outcomes
 from .awaiting import Calls, Pending
 from .cache import Stored
-from .journal import ChunkType, Journal, Step, is_cleaning_up
+from .journal import Journal, is_cleaning_up
+from .journal.output import ChunkType
+from .journal.state import Step
 from .outcomes import Outcome
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal

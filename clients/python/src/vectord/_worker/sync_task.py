@@ -15,7 +15,8 @@ from .._options import ChildOptions
 from . import inputs
 from .cache import Stored
 from .interrupter import Interrupter
-from .journal import ChunkType, Step
+from .journal.output import ChunkType
+from .journal.state import Step
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
 from .task import (

@@ -22,7 +22,9 @@ from .._values import Decode
 from . import outcomes
 from .cache import Stored
 from .decoders import result_decoder
-from .journal import Journal, Step, digest, is_cleaning_up
+from .journal import Journal, is_cleaning_up
+from .journal.names import digest
+from .journal.state import Step
 from .outcomes import Leased, Outcome
 from .policy import StepPolicy
 from .waiter import Waiter

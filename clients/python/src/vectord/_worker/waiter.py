@@ -18,7 +18,8 @@ from .._values import Decode, decoder
 from . import outcomes
 from .awaiting import Pending
 from .cache import Stored
-from .journal import Journal, derived_name
+from .journal import Journal
+from .journal.names import derived_name
 from .sender import Entry, Signal
 from .waits import Ask, Child, First, Receive, Sleep, Wait
 

@@ -1,0 +1,143 @@
+"""Makes a later run of a function take the way of the earlier ones."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from ... import _json, errors, models
+from ..._values import Decode
+from .. import failures, outcomes, shapes
+from ..cache import Stored
+from ..sender import Entry
+from .names import GIVEN_UP, derived_name
+from .state import RunState, Step, Unmarked, within_field
+
+PAUSE_SECONDS = 0.001
+ERROR_PATIENCE_SECONDS = 0.5
+"""How long a replay waits for another branch to reach an earlier error."""
+
+
+class Replay(RunState):
+    """Returns stored outcomes in their order, and marks the steps that were given up."""
+
+    def give_up(self, step: Step, *, by_group: bool) -> None:
+        """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
+
+        If the function then begins another step, that may be a fallback, and no later run may get
+        this step's outcome or try it. So a mark is stored first. With a mark, the step only waits
+        until its caller is cancelled again, because no error of its own would take the same way
+        through the function's handlers. The mark's result bounds that wait: it says how many
+        seconds this run had taken.
+
+        A task group cancels its members after a timeout around it, but also after an error. Only
+        what the function handles next tells them apart.
+        """
+        with self._lock:
+            if not self.leased.undoing:
+                self._unmarked[step.name] = Unmarked(round(time.monotonic() - self._began, 3), by_group, step.outer)
+
+    def _mark(self, beginning: str = "") -> bool:
+        """Sends the marks that come before a new step or a wait, and reports whether there were
+        any."""
+        self._unmarked.pop(beginning, None)
+        if not self._unmarked:
+            return False
+
+        outer = self.outer_step()  # only the function that has cancelled a step can go on without it
+        names = [name for name, step in self._unmarked.items() if step.outer is outer]
+        if names and _handles_failed_group():
+            names = [name for name in names if not self._unmarked[name].by_group]
+        for name in names:
+            self._marked[name] = self._unmarked.pop(name).seconds
+            mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name], **within_field(outer)}
+            self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
+        return bool(names)
+
+    def begin_marked(self, name: str) -> tuple[Step, float] | None:
+        """If a step has a mark, returns a step that needs an `end`, and the mark's seconds."""
+        if not isinstance(name, str):  # pyright: ignore[reportUnnecessaryIsInstance]
+            return None
+        with self._lock:
+            seconds, mark = self._marked.get(name), self._stored.get(derived_name(name, GIVEN_UP))
+            if mark is not None and mark.ended:
+                seconds = msgspec.json.decode(mark.result, type=float)
+            if seconds is None:
+                return None
+            for step in filter(None, (self._stored.get(name), mark)):
+                self._unraised.pop(step, None)
+                self._replays = max(0, self._replays - step.ended)
+            self._skip_inner(name)
+            step = self._running[name] = Step(name, 0)
+            return step, seconds
+
+    def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
+        """Yields the pauses before a stored error is raised, or with None, before a new step.
+
+        Stored steps return at once. Without these pauses, a branch could overtake the error that
+        came first in an earlier run, and that has cancelled the branch or chosen a handler.
+        """
+        end = time.monotonic() + ERROR_PATIENCE_SECONDS
+        while (earlier := self._error_before(step)) is not None:
+            if time.monotonic() < end:
+                yield PAUSE_SECONDS
+            else:  # the function no longer has that step
+                with self._lock:
+                    self._unraised.pop(earlier, None)
+        if in_branch and self._just_raised:
+            yield from 3 * [PAUSE_SECONDS]  # each level of nested task groups needs turns of the loop
+            self._just_raised = False
+
+    def _error_before(self, step: Stored | None) -> Stored | None:
+        with self._lock:
+            first = next(iter(self._unraised), None)
+        return first if first is not None and (step is None or first.error_order() < step.error_order()) else None
+
+    def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
+        """Returns the result of a step that has ended, or raises its error."""
+        if step.status == "completed":
+            try:
+                value = shapes.load(step.result, step.type if step.kind == "function" else "", decode)
+                if step.kind == "function" and (decode or step.type) and not step.fits:
+                    shapes.refuse_renaming(step.result, value)
+                    step.fits = True
+                return value
+            except _json.ENCODE_ERRORS as e:
+                # The error may quote the result, which readers of this queue may not see.
+                why = "" if step.kind == "task" and step.queue != self.leased.queue else f": {e}"
+                self.park(f"the stored result of the step {step.name!r} does not fit its type{why}", step.name)
+        reason = step.error or models.TaskError(code="failed")
+        if step.kind == "function":
+            error = failures.unpack(step.result) or errors.StepFailed(step.name, reason.code, reason.message or "")
+        else:
+            error = TimeoutError(reason.message)
+        self.saw(step)
+        outcomes.blame(error, step.name, stored=outcomes.Error(reason.code, reason.message or "", reason.step or ""))
+        raise error from cause or (failures.EarlierTry(reason.traceback) if reason.traceback else None)
+
+    def saw(self, step: Stored) -> None:
+        """Notes that the function gets the error of a step."""
+        with self._lock:
+            self._just_raised |= step in self._unraised
+            self._unraised.pop(step, None)
+            if not step.handled_by:
+                self._seen[step.name] = None
+
+    def _skip_inner(self, outer: str) -> None:
+        """Notes that this run will not reach the stored steps within a step."""
+        for name in self.known.inner.get(outer, ()) if self.known is not None else ():
+            if (step := self._stored.get(name)) is not None:
+                self._unraised.pop(step, None)
+                self._replays = max(0, self._replays - step.ended)
+                self._skip_inner(name)
+
+
+def _handles_failed_group() -> bool:
+    """Reports whether the caller handles the error of a task group, which has cancelled its other
+    members. Either a step has stored that error, or the next run may not have it."""
+    chain = [] if (error := sys.exception()) is None else list(outcomes.chain(error))
+    return isinstance(error, BaseExceptionGroup) and not any(isinstance(one, TimeoutError) for one in chain)
