@@ -384,7 +384,7 @@ def test_upload(client: vectord.Client) -> None:
 
 @needs_model
 def test_upload_leaves_the_loop_free(server: vectord.Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    readers = []
+    readers: list[threading.Thread] = []
 
     def read_bytes(_: Path) -> bytes:
         readers.append(threading.current_thread())

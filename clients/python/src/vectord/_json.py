@@ -39,7 +39,7 @@ Seconds = float | datetime.timedelta
 
 def milliseconds(duration: Seconds) -> int:
     """Returns a duration in milliseconds."""
-    if isinstance(duration, str):
+    if isinstance(duration, str):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise TypeError(f"{duration!r} is no duration, expected a number of seconds or a timedelta")
     if isinstance(duration, datetime.timedelta):
         duration = duration.total_seconds()
