@@ -28,7 +28,7 @@ import (
 // Log puts commands in one order and makes every replica apply them.
 type Log interface {
 	// Propose returns once the command is applied and durable. After an error the outcome is
-	// unknown, unless the error's kind says that the log did not accept the command.
+	// unknown, unless api.EffectOf says otherwise.
 	Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error)
 
 	// Barrier waits until all commands that the log has accepted are applied to this DB. It returns

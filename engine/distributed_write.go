@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/reshard"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -218,7 +219,7 @@ func (w *distributedWrite) send(ctx context.Context, shardIndex int, ops []api.O
 		return nil, err
 	}
 	results, err = shard.Write(ctx, w.collection.NameForShards(), cloned(ops), api.WriteOptions{IdempotencyKey: key, NoWait: true})
-	notePart(ctx, err)
+	effect.Note(ctx, err)
 	w.expect(shardIndex, results)
 	return results, w.named(shardIndex, err)
 }
@@ -231,7 +232,7 @@ func (w *distributedWrite) sendPrepared(ctx context.Context, shardIndex int, p P
 	}
 	p.Switches = w.switches
 	deleted, err = shard.WritePrepared(ctx, w.collection.NameForShards(), p)
-	notePart(ctx, err)
+	effect.Note(ctx, err)
 	return deleted, w.named(shardIndex, err)
 }
 
@@ -423,7 +424,7 @@ func (w *distributedWrite) DeleteMatching(ctx context.Context, f *api.Filter) (d
 	return w.sum(ctx, func(left reshard.Portion) func(int, ShardClient) (int, error) {
 		return func(_ int, shard ShardClient) (int, error) {
 			deleted, err := shard.DeleteMatching(ctx, w.collection.Name, schema.Both(f, left.Filter()))
-			notePart(ctx, err)
+			effect.Note(ctx, err)
 			return deleted, err
 		}
 	})

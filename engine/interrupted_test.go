@@ -9,10 +9,11 @@ import (
 	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-var errNotAccepted = api.Errorf(api.KindTimeout, "not accepted, and without effect")
+var errNotAccepted = effect.NotAccepted("the test refuses it")
 
 // allowance is how many more commands all fieldLogs together accept from one request. A cutLog
 // counts for only one log, and also counts the commands of background work.
@@ -92,7 +93,7 @@ func TestInterruptedWriteSaysSo(t *testing.T) {
 	f := func(shards int, distributed bool) {
 		for name, write := range writes {
 			t.Run(fmt.Sprintf("%s, %d shards, distributed %t", name, shards, distributed), func(t *testing.T) {
-				want := "without effect"
+				want := api.EffectNone
 				for commands := 0; ; commands++ {
 					co := newInterruptedEngine(t, shards, distributed)
 					err := write(allowing(t.Context(), commands, errNotAccepted), co)
@@ -100,10 +101,10 @@ func TestInterruptedWriteSaysSo(t *testing.T) {
 						return
 					}
 
-					if !strings.Contains(fmt.Sprint(err), want) {
-						t.Fatalf("after %d commands: %v, want %q", commands, err, want)
+					if err == nil || api.EffectOf(err) != want {
+						t.Fatalf("after %d commands: %v, want the effect %s", commands, err, want)
 					}
-					want = "the outcome is unknown"
+					want = api.EffectUnknown
 				}
 			})
 		}
@@ -130,17 +131,4 @@ func TestOverloadAfterAPart(t *testing.T) {
 	}
 	f(0, api.KindOverloaded, "the log is full")
 	f(1, api.KindTimeout, "the outcome is unknown")
-}
-
-// TestUnknownPartCounts lets one shard refuse its part, while the outcome in another is unknown.
-func TestUnknownPartCounts(t *testing.T) {
-	t.Parallel()
-	_, err := asOneWrite(t.Context(), func(ctx context.Context) (int, error) {
-		notePart(ctx, errNotAccepted)
-		notePart(ctx, api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect"))
-		return 0, errNotAccepted
-	})
-	if want := "the outcome is unknown"; !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
-	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/vectorindex"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -59,7 +60,7 @@ func (co *Coordinator) recordModels(ctx context.Context, col *catalog.Collection
 		}
 
 		var err error
-		if col, err = co.recordModel(ctx, col, spec, d); err != nil {
+		if col, err = co.recordModel(effect.Aside(ctx), col, spec, d); err != nil {
 			return nil, err
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -74,7 +75,7 @@ func (co *Coordinator) createMissing(ctx context.Context, col *catalog.Collectio
 		// A client may index the same path meanwhile, and its schema must stay.
 		c := newCreateField(col.Name, x.path, api.FieldSchema{Type: x.kind})
 		c.Optional = true
-		if _, err := co.proposeField(ctx, col, commands.KindCreateField, c); err != nil {
+		if _, err := co.proposeField(effect.Aside(ctx), col, commands.KindCreateField, c); err != nil {
 			return fmt.Errorf("payload index on %s: %w", x.path, err)
 		}
 	}

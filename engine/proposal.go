@@ -512,7 +512,6 @@ func (p *proposal) write(ctx context.Context, s *shard.Shard,
 		}
 		return applied.Err
 	})
-	notePart(ctx, err)
 	return index, result, err
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 )
 
@@ -17,8 +18,18 @@ type proposer struct {
 	budget  *budget
 }
 
-// Propose implements Log.
+// Propose implements Log. It notes the effect of the command for its request. The scheduler does
+// that itself, because its commands may have items with refusals of their own.
 func (p *proposer) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	r, err := p.send(ctx, group, command)
+	if group != OtherGroup {
+		effect.Note(ctx, cmp.Or(err, r.Err))
+	}
+	return r, err
+}
+
+// send is Propose for a caller that knows better whether the command has had an effect.
+func (p *proposer) send(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	if err := requireVersion(p.version.active(), uint32(command[0])); err != nil {
 		return logentry.Result{}, err
 	}

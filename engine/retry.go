@@ -6,6 +6,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 // A collection may change under a request: new shards take over, a shard key is deleted, or the
@@ -62,11 +63,10 @@ func attempt[T any](ctx context.Context, co *Coordinator, name string, fn func(*
 	})
 }
 
-// attemptWrite is attempt for a write. Its error also accounts for the earlier attempts, see
-// asOneWrite.
+// attemptWrite is attempt for a write. Its error also accounts for the earlier attempts.
 func attemptWrite[T any](ctx context.Context, co *Coordinator, name string,
 	write func(context.Context, *catalog.Collection) (T, error)) (T, error) {
-	return asOneWrite(ctx, func(ctx context.Context) (T, error) {
+	return effect.Whole(ctx, func(ctx context.Context) (T, error) {
 		return attempt(ctx, co, name, func(col *catalog.Collection) (T, error) { return write(ctx, col) })
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 // ShardClient calls the DB of a shard, on this node or another one.
@@ -48,7 +49,7 @@ func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
 	if refusal == nil {
 		refusal = db.admitWrite(ctx, p.collection, ops)
 	}
-	return asOneWrite(ctx, func(ctx context.Context) ([]api.UpdateResult, error) {
+	return effect.Whole(ctx, func(ctx context.Context) ([]api.UpdateResult, error) {
 		return runWrite(ctx, p, db.models, p.collection, ops, o, refusal)
 	})
 }
@@ -71,7 +72,7 @@ func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (
 	if err := db.admitWrite(ctx, p.collection, commands.UpsertsFirst(w.Operations)[0]); err != nil {
 		return 0, err
 	}
-	return asOneWrite(ctx, func(ctx context.Context) (int, error) {
+	return effect.Whole(ctx, func(ctx context.Context) (int, error) {
 		return p.Commit(ctx, memories.Changes{Steps: [][]api.Operation{w.Operations}, Result: w.Result})
 	})
 }

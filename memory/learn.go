@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/models/llm"
@@ -72,7 +73,7 @@ func (m *Manager) ensureQueue(ctx context.Context) error {
 	initial.MaxDepth = waitingMax
 	initial.IndexFields = []string{userPath}
 	oneRunPerUser := []byte(`{"fairness": {"max_runs_per_key": 1}}`)
-	return queues.Patch(ctx, api.LearningQueue, api.QueuePatch{Initial: &initial, Settings: oneRunPerUser})
+	return queues.Patch(effect.Aside(ctx), api.LearningQueue, api.QueuePatch{Initial: &initial, Settings: oneRunPerUser})
 }
 
 // Learn works on tasks until ctx ends. Without a Finder, it returns at once.

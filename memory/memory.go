@@ -21,6 +21,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/models/llm"
 )
@@ -93,6 +94,7 @@ func collectionOrDefault(collection string) (string, error) {
 // EnsureCollection creates a missing collection for the server's default model. If the name is that
 // of a tenant's part, it also gives an empty collection a tenant field.
 func (m *Manager) EnsureCollection(ctx context.Context, name string) error {
+	ctx = effect.Aside(ctx)
 	collection, _, ofTenant := api.SplitTenant(name)
 	if err := m.ensureExists(ctx, collection); err != nil || !ofTenant {
 		return err

@@ -18,12 +18,7 @@ import (
 type Log interface {
 	// Propose appends a command to the log. It returns the command's result once the command's
 	// effects are durable and visible. The caller must not change command after the call, whatever
-	// Propose returns. Errors by kind (api.KindOf):
-	//
-	//   - KindOverloaded, KindTooLarge, KindClosed: refused, and without effect.
-	//   - KindTimeout: ctx ended. The text says whether the command was not accepted, or the
-	//     outcome is unknown.
-	//   - KindInternal: the log has failed; the outcome is unknown.
+	// Propose returns. After an error, api.EffectOf says whether the command may be in the log.
 	//
 	// If the Applier refuses the command, that is not an error of the log: the refusal is in the
 	// Result.

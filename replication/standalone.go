@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/tracing"
 )
@@ -220,7 +221,7 @@ func (l *Standalone) Close() error {
 // wait puts p in the queue and returns its outcome.
 func (l *Standalone) wait(ctx context.Context, p *proposal) (logentry.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", err)
+		return logentry.Result{}, effect.NotAccepted(err)
 	}
 	queued := time.Now()
 	p.outcome = make(chan outcome, 1)
@@ -236,10 +237,9 @@ func (l *Standalone) wait(ctx context.Context, p *proposal) (logentry.Result, er
 	case <-ctx.Done():
 	}
 	if l.leave(p) {
-		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", ctx.Err())
+		return logentry.Result{}, effect.NotAccepted(ctx.Err())
 	}
-	return logentry.Result{}, api.Errorf(api.KindTimeout,
-		"the outcome is unknown, the write may still take effect: %v", ctx.Err())
+	return logentry.Result{}, effect.Unknown(api.KindTimeout, ctx.Err())
 }
 
 // leave withdraws p from the queue. If the Applier may already have p, leave returns false instead.

@@ -390,14 +390,14 @@ func TestContextEnds(t *testing.T) {
 		defer cancel()
 		start := time.Now()
 		_, err := l.Propose(ctx, 0, []byte("x"))
-		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "unknown") {
+		if api.KindOf(err) != api.KindTimeout || api.EffectOf(err) != api.EffectUnknown {
 			t.Errorf("got %v, want a timeout that says the outcome is unknown", err)
 		}
 		if took := time.Since(start); took != 100*time.Millisecond {
 			t.Errorf("took %v, want 100ms", took)
 		}
 		_, err = l.Propose(ctx, 0, []byte("y"))
-		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "without effect") {
+		if api.KindOf(err) != api.KindTimeout || api.EffectOf(err) != api.EffectNone {
 			t.Errorf("after the deadline: got %v, want a timeout without effect", err)
 		}
 		closeLog(t, l)
@@ -491,7 +491,7 @@ func TestLeavingTheQueue(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(100*time.Millisecond, cancel)
 		_, err := l.Propose(ctx, 0, []byte("2"))
-		if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "without effect") {
+		if api.KindOf(err) != api.KindTimeout || api.EffectOf(err) != api.EffectNone {
 			t.Errorf("got %v", err)
 		}
 		closeLog(t, l)

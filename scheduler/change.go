@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -96,6 +97,9 @@ func (s *Scheduler) changeSome(ctx context.Context, command commands.ChangeTasks
 		done, _ := value.(changes)
 		changed = done.tasks
 	})
+	if changed > 0 {
+		effect.Note(ctx, nil)
+	}
 	for err == nil && len(command.IDs) > 0 {
 		var value any
 		value, err = s.propose(context.WithoutCancel(ctx), commands.EncodeJSON(commands.CommandChangeTasks, command))

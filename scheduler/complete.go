@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -23,6 +24,10 @@ func (s tasksAPI) CallOne(ctx context.Context, call api.TaskCall) (api.CallOutco
 
 // Call implements api.Tasks.
 func (s tasksAPI) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
+	return effect.Whole(ctx, func(ctx context.Context) ([]api.CallOutcome, error) { return s.callAll(ctx, calls) })
+}
+
+func (s *Scheduler) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	out, err := s.callOnce(ctx, calls)
 	for i := range out {
 		// The points were prepared for a collection that is just being spread. The next preparation
@@ -98,6 +103,7 @@ func (s *Scheduler) callOnce(ctx context.Context, calls []api.TaskCall) ([]api.C
 		if err != nil {
 			return nil, err
 		}
+		noteResult(ctx, results)
 		for i, at := range volatileIndexes {
 			out[at] = finishCall(&volatile[i], results[i])
 		}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -21,8 +22,13 @@ func (s *Scheduler) propose(ctx context.Context, command []byte) (any, error) {
 	for {
 		r, err := s.log.Propose(ctx, command)
 		if err != nil {
+			effect.Note(ctx, err)
 			return nil, err
 		}
+		if r.Err == nil {
+			noteResult(ctx, r.Value)
+		}
+
 		err = s.awaitBacklog(ctx)
 		if _, again := r.Value.(postponed); !again {
 			return r.Value, r.Err
@@ -30,6 +36,24 @@ func (s *Scheduler) propose(ctx context.Context, command []byte) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+	}
+}
+
+// noteResult notes the effect of a command that was not refused. It has none if it was postponed,
+// or if all of its items were refused.
+func noteResult(ctx context.Context, value any) {
+	hadEffect := true
+	switch value := value.(type) {
+	case postponed:
+		hadEffect = false
+	case []api.Submitted:
+		hadEffect = slices.ContainsFunc(value, func(r api.Submitted) bool { return r.TaskID != api.TaskID{} })
+	case []api.CallOutcome:
+		hadEffect = slices.ContainsFunc(value, func(o api.CallOutcome) bool { return o.Err == nil })
+	}
+
+	if hadEffect {
+		effect.Note(ctx, nil)
 	}
 }
 
@@ -95,6 +119,7 @@ func (s *Scheduler) change(ctx context.Context, id api.TaskID, command []byte) (
 				err = refusal
 			}
 		})
+		effect.Note(ctx, err)
 	} else {
 		_, err = s.propose(ctx, command)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
@@ -128,6 +129,7 @@ func (s *Scheduler) redrive(ctx context.Context, c commands.Redrive) (r redriven
 		value, err = s.propose(ctx, commands.EncodeJSON(commands.CommandRedrive, c))
 	} else {
 		s.inMemory(func(x *tx) { value, _, err = x.redrive(c) })
+		effect.Note(ctx, err)
 	}
 	r, _ = value.(redriven)
 	r.full = r.full || beyondQuota

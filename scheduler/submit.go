@@ -253,7 +253,7 @@ func (s *Scheduler) refuseIfFull(queue string, tasks []api.NewTask) []api.Submit
 func (s *Scheduler) submit(ctx context.Context, kind commands.Kind, g commands.Graph) ([]api.Submitted, error) {
 	first := &g[0]
 	if first.InMemory {
-		return s.submitInMemory(kind, g)
+		return s.submitInMemory(ctx, kind, g)
 	}
 
 	// Unrelated tasks may take several commands.
@@ -280,7 +280,7 @@ func (s *Scheduler) submit(ctx context.Context, kind commands.Kind, g commands.G
 }
 
 // submitInMemory is submit for queues that keep their tasks without the log.
-func (s *Scheduler) submitInMemory(kind commands.Kind, g commands.Graph) ([]api.Submitted, error) {
+func (s *Scheduler) submitInMemory(ctx context.Context, kind commands.Kind, g commands.Graph) ([]api.Submitted, error) {
 	blank := blankTasks(len(g[0].Tasks))
 
 	var value any
@@ -296,6 +296,8 @@ func (s *Scheduler) submitInMemory(kind commands.Kind, g commands.Graph) ([]api.
 	if err := cmp.Or(err, refusal); err != nil {
 		return nil, err
 	}
+
+	noteResult(ctx, value)
 	return value.([]api.Submitted), nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
@@ -70,7 +71,7 @@ func (s *Scheduler) proposeHolding(ctx context.Context, command []byte, release 
 	case o := <-known:
 		return o.value, o.err
 	case <-ctx.Done():
-		return nil, api.Errorf(api.KindTimeout, "the outcome is unknown, the call may still take effect: %v", ctx.Err())
+		return nil, effect.Unknown(api.KindTimeout, ctx.Err())
 	}
 }
 

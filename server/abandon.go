@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
@@ -61,7 +62,7 @@ func (r *request) readAttempt() error {
 
 	// The end of a connection overwrites the time at which its unread data arrived.
 	if !a.deadline.After(time.Now()) || conns.Left(r.http.Conn()) {
-		return api.Errorf(api.KindTimeout, "not accepted, and without effect: the client has given up, see %s", wire.AbandonHeader)
+		return effect.NotAccepted("the client has given up, see " + wire.AbandonHeader)
 	}
 	r.attempt = a
 	return nil

@@ -118,6 +118,7 @@ func refusalOf(d *auth.Denial) *refusal {
 
 // writeError answers with an error. If much of the body is unread, it closes the connection.
 func (s *Server) writeError(r *request, err error) {
+	err = r.effects.Judge(err)
 	response := &r.http.Response
 	setSafeHeaders(response)
 	if !r.body.complete && bodyLeftUnread(r.http) {
@@ -141,7 +142,7 @@ func (s *Server) writeError(r *request, err error) {
 			response.SetBody(r.endLine([]byte(refused.text)))
 			return
 		}
-		r.writeRefusal(refused.status, rest.Refusal{Error: refused.text})
+		r.writeRefusal(refused.status, rest.Refusal{Error: refused.text, Effect: r.effects.EffectOf(err, true).String()})
 		return
 	}
 	status, text := statusOf(err)
@@ -159,7 +160,9 @@ func (s *Server) writeError(r *request, err error) {
 	case fasthttp.StatusRequestEntityTooLarge:
 		s.metrics.rejected.WithLabelValues(reasonTooLarge).Inc()
 	}
-	r.writeRefusal(status, rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)})
+	r.writeRefusal(status, rest.Refusal{Error: text, Code: api.CodeOf(err),
+		Effect:       r.effects.EffectOf(err, r.route.refusable()).String(),
+		RetryAfterMS: retryAfterMillis(err)})
 }
 
 // writeRefusal writes an error in the form that the client expects.
@@ -179,6 +182,8 @@ func writeErrorText(response *fasthttp.Response, buffer []byte, status int, e re
 		out = append(out, `,"code":`...)
 		out = rest.AppendString(out, string(e.Code))
 	}
+	out = append(out, `,"effect":`...)
+	out = rest.AppendString(out, e.Effect)
 	if e.RetryAfterMS > 0 {
 		out = append(out, `,"retry_after_ms":`...)
 		out = strconv.AppendInt(out, e.RetryAfterMS, 10)
@@ -206,7 +211,7 @@ func (s *Server) handleMalformed(ctx *fasthttp.RequestCtx, err error) {
 	s.metrics.rejected.WithLabelValues(reasonMalformed).Inc()
 	lingerOnClose(ctx.Conn())
 	setSafeHeaders(&ctx.Response)
-	writeErrorText(&ctx.Response, nil, status, rest.Refusal{Error: text}, time.Now())
+	writeErrorText(&ctx.Response, nil, status, rest.Refusal{Error: text, Effect: api.EffectNone.String()}, time.Now())
 }
 
 // describeError describes an error in a response, or returns nil for nil. The text of an internal
@@ -216,13 +221,14 @@ func describeError(log *slog.Logger, err error) *rest.Refusal {
 		return nil
 	}
 	if denied := (*auth.Denial)(nil); errors.As(err, &denied) {
-		return &rest.Refusal{Error: refusalOf(denied).text}
+		return &rest.Refusal{Error: refusalOf(denied).text, Effect: api.EffectNone.String()}
 	}
 	status, text := statusOf(err)
 	if status == fasthttp.StatusInternalServerError {
 		log.Error("part of a request failed", "error", err)
 	}
-	return &rest.Refusal{Error: text, Code: api.CodeOf(err), RetryAfterMS: retryAfterMillis(err)}
+	return &rest.Refusal{Error: text, Code: api.CodeOf(err), Effect: api.EffectOf(err).String(),
+		RetryAfterMS: retryAfterMillis(err)}
 }
 
 // retryAfterMillis returns how many milliseconds to wait before a retry, or 0 if the error does not

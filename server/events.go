@@ -312,7 +312,10 @@ func (e *eventStream) end(err error) {
 	} else if err == nil || e.ctx.Err() != nil || errors.Is(err, context.Canceled) {
 		return
 	}
-	data, err := json.Marshal(describeError(e.log, err))
+
+	refusal := describeError(e.log, err)
+	refusal.Effect = "" // a stream changes nothing
+	data, err := json.Marshal(refusal)
 	if err == nil {
 		e.pending = fmt.Appendf(e.pending, "event: error\ndata: %s\n\n", data)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -96,6 +97,9 @@ func forward(r *request, send func(ctx context.Context, request []byte) ([]byte,
 	raw, err := send(ctx, request)
 	if err != nil || raw == nil {
 		return false, err
+	}
+	if !r.route.refusable() {
+		effect.Note(ctx, nil)
 	}
 	if err := r.reserved.takeForwarded(len(raw), r.route.refusable()); err != nil {
 		return false, err

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -32,7 +33,8 @@ type request struct {
 	denied  error           // why the token has ended during a wait; may be read when the wait is done
 	unwatch func()          // stops the check that endWithClient has started; nil if there is none
 
-	attempt *attempt // nil: the client has not said that it may give up
+	attempt *attempt       // nil: the client has not said that it may give up
+	effects *effect.Record // nil until the request has begun
 
 	// The guard sets these fields, unless the route is open.
 	caller       auth.Caller
@@ -82,6 +84,7 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 	if inLedger {
 		ctx, r.entries = reqctx.CollectEntries(ctx)
 	}
+	ctx, r.effects = effect.Track(ctx)
 	r.ctx = reqctx.WithResponseBudget(ctx, r.reserved.takeRecord)
 	r.out = append(r.out, resultPrefix...)
 }

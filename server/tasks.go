@@ -100,7 +100,8 @@ func (a *tasksAPI) submit(r *request, queue string, b rest.Submission) error {
 	for i := range results {
 		items[i].Submitted = results[i]
 		if e := describeError(a.log, results[i].Err); e != nil {
-			items[i].Error, items[i].Code, items[i].RetryAfterMS = e.Error, e.Code, e.RetryAfterMS
+			items[i].Error, items[i].Code, items[i].Effect = e.Error, e.Code, e.Effect
+			items[i].RetryAfterMS = e.RetryAfterMS
 		}
 	}
 	return r.json(rest.SubmittedTasks{Tasks: items})

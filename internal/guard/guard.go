@@ -17,6 +17,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/arguments"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 // The reasons why a Guard refuses calls.
@@ -88,13 +89,17 @@ func (g *Guard) Do(ctx context.Context, fn func(context.Context) error, args ...
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.stop, cancel)()
+	ctx, effects := effect.Track(ctx)
 	err := fn(ctx)
 	// A call that succeeds during Close keeps its result. After a failure, even a successful read may
 	// have seen a write that is not on the disk.
 	if stopped := g.Err(); stopped != nil && (err != nil || errors.Is(stopped, ErrFailed)) {
-		return stopped
+		if err != nil {
+			effect.Note(ctx, err)
+		}
+		err = stopped
 	}
-	return err
+	return effects.Judge(err)
 }
 
 func (g *Guard) enter() error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 type timeoutKey struct{}
@@ -242,7 +243,7 @@ func Hold(ctx context.Context, release func(), commit func(ctx context.Context) 
 	case err := <-outcome:
 		return err
 	case <-ctx.Done():
-		return api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect: %v", ctx.Err())
+		return effect.Unknown(api.KindTimeout, ctx.Err())
 	}
 }
 

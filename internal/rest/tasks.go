@@ -151,6 +151,7 @@ func CheckTasks(tasks []api.NewTask) error {
 type Refusal struct {
 	Error        string   `json:"error,omitempty"`
 	Code         api.Code `json:"code,omitempty"`
+	Effect       string   `json:"effect,omitempty"` // api.Effect.String
 	RetryAfterMS int64    `json:"retry_after_ms,omitempty"`
 }
 
@@ -162,8 +163,9 @@ type SubmittedTasks struct {
 // SubmittedTask is the response for one of several tasks.
 type SubmittedTask struct {
 	api.Submitted
-	Error string   `json:"error"` // not empty: the task was refused
-	Code  api.Code `json:"code"`
+	Error  string   `json:"error"` // not empty: the task was refused
+	Code   api.Code `json:"code"`
+	Effect string   `json:"effect"`
 }
 
 // MarshalJSON implements json.Marshaler.
@@ -171,11 +173,7 @@ func (t SubmittedTask) MarshalJSON() ([]byte, error) {
 	if t.Error == "" {
 		return Marshal(t.Submitted)
 	}
-	return Marshal(struct {
-		RetryAfterMS int64    `json:"retry_after_ms,omitempty"`
-		Error        string   `json:"error"`
-		Code         api.Code `json:"code,omitempty"`
-	}{t.RetryAfterMS, t.Error, t.Code})
+	return Marshal(Refusal{Error: t.Error, Code: t.Code, Effect: t.Effect, RetryAfterMS: t.RetryAfterMS})
 }
 
 // taskJSON is a task in a response.

@@ -111,7 +111,7 @@ func NewTaskOf(t *api.NewTask) NewTask {
 func SubmittedOf(s *api.Submitted) Submitted {
 	if s.Err != nil {
 		e := ErrorOf(s.Err)
-		return Submitted{Code: e.Code, Error: e.Text, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
+		return Submitted{Code: e.Code, Error: e.Text, Effect: e.Effect, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
 	}
 	return Submitted{Code: CodeOK, TaskID: TaskID(s.TaskID), Status: s.Status.String(), Admission: s.Admission.String(),
 		RetryAfterMS: s.RetryAfterMS, Deduplicated: s.Deduplicated, Position: s.Position, Durable: s.Durable,
@@ -119,13 +119,15 @@ func SubmittedOf(s *api.Submitted) Submitted {
 }
 
 // Refusal returns why the task was refused, or nil if it was accepted.
-func (s *Submitted) Refusal() *Error { return refusal(s.Code, s.Error, s.HTTPStatus, s.RetryAfterMS) }
+func (s *Submitted) Refusal() *Error {
+	return refusal(s.Code, s.Error, s.Effect, s.HTTPStatus, s.RetryAfterMS)
+}
 
-func refusal(code, text string, status int, retryAfterMS int64) *Error {
+func refusal(code, text, effect string, status int, retryAfterMS int64) *Error {
 	if code == CodeOK {
 		return nil
 	}
-	return &Error{Status: status, Code: code, Text: text, RetryAfterMS: retryAfterMS}
+	return &Error{Status: status, Code: code, Text: text, Effect: effect, RetryAfterMS: retryAfterMS}
 }
 
 // Submitted converts the message to a result. If the task was refused, the result is zero; see
@@ -365,7 +367,7 @@ func CallOf(c *api.TaskCall) (out Call, err error) {
 func OutcomeOf(o *api.CallOutcome) Outcome {
 	if o.Err != nil {
 		e := ErrorOf(o.Err)
-		return Outcome{Code: e.Code, Error: e.Text, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
+		return Outcome{Code: e.Code, Error: e.Text, Effect: e.Effect, HTTPStatus: e.Status, RetryAfterMS: e.RetryAfterMS}
 	}
 	out := Outcome{Code: CodeOK, Status: o.Status.String(), LeaseExpiresAt: Time(o.LeaseExpiresAt),
 		CancelRequested: o.CancelRequested, PointsPending: o.PointsPending, Repeated: o.Repeated}
@@ -376,7 +378,9 @@ func OutcomeOf(o *api.CallOutcome) Outcome {
 }
 
 // Refusal returns why the call was refused, or nil if it was not.
-func (o *Outcome) Refusal() *Error { return refusal(o.Code, o.Error, o.HTTPStatus, o.RetryAfterMS) }
+func (o *Outcome) Refusal() *Error {
+	return refusal(o.Code, o.Error, o.Effect, o.HTTPStatus, o.RetryAfterMS)
+}
 
 // Outcome converts the message to an outcome. If the call was refused, the outcome is zero; see
 // Refusal.

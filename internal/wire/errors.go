@@ -57,6 +57,7 @@ func NamedKind(name string) (k api.Kind, ok bool) {
 func ErrorOf(err error) *Error {
 	k := api.KindOf(err)
 	e := &Error{Status: kinds[k].status, Code: kinds[k].code, Text: strings.ToValidUTF8(err.Error(), "\uFFFD")}
+	e.Effect = api.EffectOf(err).String()
 	if code := api.CodeOf(err); code != "" {
 		e.Code = string(code)
 	}

@@ -33,6 +33,7 @@ type Error struct {
 	Status       int    `msg:"status"`
 	Code         string `msg:"code"`
 	Text         string `msg:"error"`
+	Effect       string `msg:"effect,omitempty"` // api.Effect.String
 	RetryAfterMS int64  `msg:"retry_after_ms,omitempty"`
 	HTTPPort     int    `msg:"http_port,omitempty"` // with api.CodeBinaryOff: where the HTTP API is
 }
@@ -80,6 +81,7 @@ type Submitted struct {
 	Durable      bool   `msg:"durable,omitempty"`
 	Truncated    bool   `msg:"truncated,omitempty"`
 	Error        string `msg:"error,omitempty"`
+	Effect       string `msg:"effect,omitempty"`
 	HTTPStatus   int    `msg:"http_status,omitempty"`
 }
 
@@ -180,6 +182,7 @@ type Outcome struct {
 	Repeated        bool     `msg:"repeated,omitempty"`
 	RetryAfterMS    int64    `msg:"retry_after_ms,omitempty"`
 	Error           string   `msg:"error,omitempty"`
+	Effect          string   `msg:"effect,omitempty"`
 	HTTPStatus      int      `msg:"http_status,omitempty"`
 }
 

@@ -462,16 +462,20 @@ func (z *CallBatch) Msgsize() (s int) {
 func (z *Error) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(5)
-	var zb0001Mask uint8 /* 5 bits */
+	zb0001Len := uint32(6)
+	var zb0001Mask uint8 /* 6 bits */
 	_ = zb0001Mask
-	if z.RetryAfterMS == 0 {
+	if z.Effect == "" {
 		zb0001Len--
 		zb0001Mask |= 0x8
 	}
-	if z.HTTPPort == 0 {
+	if z.RetryAfterMS == 0 {
 		zb0001Len--
 		zb0001Mask |= 0x10
+	}
+	if z.HTTPPort == 0 {
+		zb0001Len--
+		zb0001Mask |= 0x20
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -488,11 +492,16 @@ func (z *Error) MarshalMsg(b []byte) (o []byte, err error) {
 		o = append(o, 0xa5, 0x65, 0x72, 0x72, 0x6f, 0x72)
 		o = msgp.AppendString(o, z.Text)
 		if (zb0001Mask & 0x8) == 0 { // if not omitted
+			// string "effect"
+			o = append(o, 0xa6, 0x65, 0x66, 0x66, 0x65, 0x63, 0x74)
+			o = msgp.AppendString(o, z.Effect)
+		}
+		if (zb0001Mask & 0x10) == 0 { // if not omitted
 			// string "retry_after_ms"
 			o = append(o, 0xae, 0x72, 0x65, 0x74, 0x72, 0x79, 0x5f, 0x61, 0x66, 0x74, 0x65, 0x72, 0x5f, 0x6d, 0x73)
 			o = msgp.AppendInt64(o, z.RetryAfterMS)
 		}
-		if (zb0001Mask & 0x10) == 0 { // if not omitted
+		if (zb0001Mask & 0x20) == 0 { // if not omitted
 			// string "http_port"
 			o = append(o, 0xa9, 0x68, 0x74, 0x74, 0x70, 0x5f, 0x70, 0x6f, 0x72, 0x74)
 			o = msgp.AppendInt(o, z.HTTPPort)
@@ -541,6 +550,12 @@ func (z *Error) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "Text")
 				return
 			}
+		case "effect":
+			z.Effect, bts, err = msgp.ReadStringBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Effect")
+				return
+			}
 		case "retry_after_ms":
 			z.RetryAfterMS, bts, err = msgp.ReadInt64Bytes(bts)
 			if err != nil {
@@ -567,7 +582,7 @@ func (z *Error) UnmarshalMsg(bts []byte) (o []byte, err error) {
 
 // Msgsize returns an upper bound estimate of the number of bytes occupied by the serialized message
 func (z *Error) Msgsize() (s int) {
-	s = 1 + 7 + msgp.IntSize + 5 + msgp.StringPrefixSize + len(z.Code) + 6 + msgp.StringPrefixSize + len(z.Text) + 15 + msgp.Int64Size + 10 + msgp.IntSize
+	s = 1 + 7 + msgp.IntSize + 5 + msgp.StringPrefixSize + len(z.Code) + 6 + msgp.StringPrefixSize + len(z.Text) + 7 + msgp.StringPrefixSize + len(z.Effect) + 15 + msgp.Int64Size + 10 + msgp.IntSize
 	return
 }
 
@@ -2212,8 +2227,8 @@ func (z *NewTask) Msgsize() (s int) {
 func (z *Outcome) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(10)
-	var zb0001Mask uint16 /* 10 bits */
+	zb0001Len := uint32(11)
+	var zb0001Mask uint16 /* 11 bits */
 	_ = zb0001Mask
 	if z.Status == "" {
 		zb0001Len--
@@ -2247,9 +2262,13 @@ func (z *Outcome) MarshalMsg(b []byte) (o []byte, err error) {
 		zb0001Len--
 		zb0001Mask |= 0x100
 	}
-	if z.HTTPStatus == 0 {
+	if z.Effect == "" {
 		zb0001Len--
 		zb0001Mask |= 0x200
+	}
+	if z.HTTPStatus == 0 {
+		zb0001Len--
+		zb0001Mask |= 0x400
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -2311,6 +2330,11 @@ func (z *Outcome) MarshalMsg(b []byte) (o []byte, err error) {
 			o = msgp.AppendString(o, z.Error)
 		}
 		if (zb0001Mask & 0x200) == 0 { // if not omitted
+			// string "effect"
+			o = append(o, 0xa6, 0x65, 0x66, 0x66, 0x65, 0x63, 0x74)
+			o = msgp.AppendString(o, z.Effect)
+		}
+		if (zb0001Mask & 0x400) == 0 { // if not omitted
 			// string "http_status"
 			o = append(o, 0xab, 0x68, 0x74, 0x74, 0x70, 0x5f, 0x73, 0x74, 0x61, 0x74, 0x75, 0x73)
 			o = msgp.AppendInt(o, z.HTTPStatus)
@@ -2412,6 +2436,12 @@ func (z *Outcome) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "Error")
 				return
 			}
+		case "effect":
+			z.Effect, bts, err = msgp.ReadStringBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Effect")
+				return
+			}
 		case "http_status":
 			z.HTTPStatus, bts, err = msgp.ReadIntBytes(bts)
 			if err != nil {
@@ -2436,7 +2466,7 @@ func (z *Outcome) Msgsize() (s int) {
 	for za0001 := range z.Tasks {
 		s += z.Tasks[za0001].Msgsize()
 	}
-	s += 15 + msgp.BoolSize + 9 + msgp.BoolSize + 15 + msgp.Int64Size + 6 + msgp.StringPrefixSize + len(z.Error) + 12 + msgp.IntSize
+	s += 15 + msgp.BoolSize + 9 + msgp.BoolSize + 15 + msgp.Int64Size + 6 + msgp.StringPrefixSize + len(z.Error) + 7 + msgp.StringPrefixSize + len(z.Effect) + 12 + msgp.IntSize
 	return
 }
 
@@ -3199,8 +3229,8 @@ func (z *Submit) Msgsize() (s int) {
 func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 	o = msgp.Require(b, z.Msgsize())
 	// check for omitted fields
-	zb0001Len := uint32(11)
-	var zb0001Mask uint16 /* 11 bits */
+	zb0001Len := uint32(12)
+	var zb0001Mask uint16 /* 12 bits */
 	_ = zb0001Mask
 	if z.TaskID.IsZero() {
 		zb0001Len--
@@ -3238,9 +3268,13 @@ func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 		zb0001Len--
 		zb0001Mask |= 0x200
 	}
-	if z.HTTPStatus == 0 {
+	if z.Effect == "" {
 		zb0001Len--
 		zb0001Mask |= 0x400
+	}
+	if z.HTTPStatus == 0 {
+		zb0001Len--
+		zb0001Mask |= 0x800
 	}
 	// variable map header, size zb0001Len
 	o = append(o, 0x80|uint8(zb0001Len))
@@ -3300,6 +3334,11 @@ func (z *Submitted) MarshalMsg(b []byte) (o []byte, err error) {
 			o = msgp.AppendString(o, z.Error)
 		}
 		if (zb0001Mask & 0x400) == 0 { // if not omitted
+			// string "effect"
+			o = append(o, 0xa6, 0x65, 0x66, 0x66, 0x65, 0x63, 0x74)
+			o = msgp.AppendString(o, z.Effect)
+		}
+		if (zb0001Mask & 0x800) == 0 { // if not omitted
 			// string "http_status"
 			o = append(o, 0xab, 0x68, 0x74, 0x74, 0x70, 0x5f, 0x73, 0x74, 0x61, 0x74, 0x75, 0x73)
 			o = msgp.AppendInt(o, z.HTTPStatus)
@@ -3390,6 +3429,12 @@ func (z *Submitted) UnmarshalMsg(bts []byte) (o []byte, err error) {
 				err = msgp.WrapError(err, "Error")
 				return
 			}
+		case "effect":
+			z.Effect, bts, err = msgp.ReadStringBytes(bts)
+			if err != nil {
+				err = msgp.WrapError(err, "Effect")
+				return
+			}
 		case "http_status":
 			z.HTTPStatus, bts, err = msgp.ReadIntBytes(bts)
 			if err != nil {
@@ -3410,7 +3455,7 @@ func (z *Submitted) UnmarshalMsg(bts []byte) (o []byte, err error) {
 
 // Msgsize returns an upper bound estimate of the number of bytes occupied by the serialized message
 func (z *Submitted) Msgsize() (s int) {
-	s = 1 + 5 + msgp.StringPrefixSize + len(z.Code) + 8 + z.TaskID.Msgsize() + 7 + msgp.StringPrefixSize + len(z.Status) + 10 + msgp.StringPrefixSize + len(z.Admission) + 15 + msgp.Int64Size + 13 + msgp.BoolSize + 9 + msgp.IntSize + 8 + msgp.BoolSize + 10 + msgp.BoolSize + 6 + msgp.StringPrefixSize + len(z.Error) + 12 + msgp.IntSize
+	s = 1 + 5 + msgp.StringPrefixSize + len(z.Code) + 8 + z.TaskID.Msgsize() + 7 + msgp.StringPrefixSize + len(z.Status) + 10 + msgp.StringPrefixSize + len(z.Admission) + 15 + msgp.Int64Size + 13 + msgp.BoolSize + 9 + msgp.IntSize + 8 + msgp.BoolSize + 10 + msgp.BoolSize + 6 + msgp.StringPrefixSize + len(z.Error) + 7 + msgp.StringPrefixSize + len(z.Effect) + 12 + msgp.IntSize
 	return
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -195,7 +196,7 @@ func (c *DeferredCheck) decide(err error) (idle <-chan struct{}) {
 	case c.calls > 0:
 		return c.idle
 	case c.doubtful:
-		c.failure = api.Errorf(api.KindTimeout, "the outcome is unknown, the write may still take effect: %v", err)
+		c.failure = effect.Unknown(api.KindTimeout, err)
 	default:
 		c.failure = err
 	}

@@ -135,7 +135,7 @@ func TestCancelledProposalSparesItsBatch(t *testing.T) {
 					t.Errorf("one of a batch in which another was cancelled: %v", err)
 				case i%3 == 0 && err != nil:
 					cancelled.Add(1)
-					if api.KindOf(err) != api.KindTimeout || !strings.Contains(err.Error(), "unknown") {
+					if api.KindOf(err) != api.KindTimeout || api.EffectOf(err) != api.EffectUnknown {
 						t.Errorf("a cancelled one: %v", err)
 					}
 				}

@@ -3,7 +3,6 @@ package raftgroup
 import (
 	"context"
 	"fmt"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -126,9 +125,7 @@ func (l *load) check(final *kvImage) {
 }
 
 // open reports whether a failed operation may have taken effect or may still do so.
-func open(err error) bool {
-	return strings.Contains(err.Error(), "unknown") || api.KindOf(err) == api.KindInternal
-}
+func open(err error) bool { return api.EffectOf(err) == api.EffectUnknown }
 
 // TestForgottenMemberHasNoVote: a member loses its data and returns at its old address with
 // another id. It must get no vote.

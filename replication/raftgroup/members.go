@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 // Member is a node of a group.
@@ -219,7 +220,7 @@ func (g *Group) change(f raft.Future) error {
 	case errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return errNotLeader()
 	case err != nil:
-		return api.Errorf(api.KindTimeout, "change of the group: the outcome is unknown: %v", err)
+		return fmt.Errorf("change of the group: %w", effect.Unknown(api.KindTimeout, err))
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/binary"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/tracing"
@@ -124,8 +125,7 @@ func (p *proposals) stop() {
 	defer p.mu.Unlock()
 	p.stopped = true
 	for number, made := range p.open {
-		made.tell(outcome{err: api.Errorf(api.KindClosed,
-			"the server is shutting down: the outcome is unknown, the write may still take effect")})
+		made.tell(outcome{err: effect.Unknown(api.KindClosed, "the server is shutting down")})
 		delete(p.open, number)
 	}
 }
@@ -186,7 +186,7 @@ func verdictOf(err error) Verdict {
 // propose sends an operation to one leader after another until its outcome is known.
 func (g *Group) propose(ctx context.Context, op operation) (logentry.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", err)
+		return logentry.Result{}, effect.NotAccepted(err)
 	}
 	began := time.Now()
 	deadline := began.Add(g.o.LeaderWait)
@@ -215,8 +215,7 @@ func (g *Group) propose(ctx context.Context, op operation) (logentry.Result, err
 		case api.CodeOf(err) != api.CodeNotLeader || time.Now().After(deadline):
 			g.proposals.remove(number)
 			if api.CodeOf(err) == api.CodeNotLeader {
-				err = api.Errorf(api.KindTimeout,
-					"not accepted, and without effect: no leader was found for %v", g.o.LeaderWait)
+				err = effect.NotAccepted("no leader was found for " + g.o.LeaderWait.String())
 			}
 			return logentry.Result{}, err
 		default:
@@ -236,14 +235,14 @@ func (g *Group) sleep(ctx context.Context, d time.Duration) error {
 	case <-t.C:
 		return nil
 	case <-ctx.Done():
-		return api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", ctx.Err())
+		return effect.NotAccepted(ctx.Err())
 	case <-g.closing:
 		return api.Errorf(api.KindClosed, "the server is shutting down")
 	}
 }
 
 // attempt sends an operation to the leader of the proposal's term and waits for the outcome. An
-// error means that the operation had no effect, unless the error says otherwise.
+// error says whether the operation may have had an effect.
 func (g *Group) attempt(ctx context.Context, op operation, p *proposal) (outcome, error) {
 	resend := time.NewTimer(resendTimeout)
 	defer resend.Stop()
@@ -298,9 +297,8 @@ func (g *Group) whileLed(ctx context.Context) (context.Context, context.CancelFu
 	}
 }
 
-// errAbandoned refuses a proposal, see reqctx.Abandoned. Earlier ones of the request may have had
-// effects.
-var errAbandoned = api.Errorf(api.KindTimeout, "the outcome is unknown: the node has lost its leader, or the client has given up")
+// errAbandoned refuses a proposal, see reqctx.Abandoned.
+var errAbandoned = effect.NotAccepted("the node has lost its leader, or the client has given up")
 
 // errPerhaps means that the leader may or may not have got the operation.
 var errPerhaps = errors.New("the leader may have the operation or not")
@@ -314,8 +312,7 @@ func (g *Group) await(ctx context.Context, p *proposal, timer <-chan time.Time) 
 	case <-timer:
 		return outcome{}, errPerhaps
 	case <-ctx.Done():
-		return outcome{}, api.Errorf(api.KindTimeout,
-			"the outcome is unknown, the write may still take effect: %v", ctx.Err())
+		return outcome{}, effect.Unknown(api.KindTimeout, ctx.Err())
 	}
 }
 

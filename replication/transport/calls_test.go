@@ -50,7 +50,7 @@ func TestErrorsCross(t *testing.T) {
 		_, got := caller.Call(t.Context(), server.Addr().String(), 1, nil)
 		var e *api.Error
 		if !errors.As(got, &e) || *e != want || errors.Is(got, ErrUnreachable) || errors.Is(got, ErrUnknown) {
-			t.Errorf("%v crossed as %#v, want %#v", err, got, want)
+			t.Errorf("%.200v crossed as %#.200v, want %#.200v", err, got, want)
 		}
 	}
 	f(&api.Error{Kind: api.KindOverloaded, Text: "später", RetryAfter: 1500 * time.Millisecond, Code: api.CodeQueueFull},
@@ -60,11 +60,18 @@ func TestErrorsCross(t *testing.T) {
 		api.Error{Kind: api.KindNotFound, Text: `collection "x"`})
 	f(fmt.Errorf("write: %w", api.Refuse(api.KindConflict, api.CodeLeaseLost, "gone")),
 		api.Error{Kind: api.KindConflict, Text: "write: gone", Code: api.CodeLeaseLost})
-	f(errors.New("disk"), api.Error{Kind: api.KindInternal, Text: "disk"})
+	for _, kind := range []api.Kind{api.KindTimeout, api.KindNotFound} {
+		for _, effect := range []api.Effect{api.EffectNone, api.EffectUnknown} {
+			f(&api.Error{Kind: kind, Effect: effect}, api.Error{Kind: kind, Effect: effect})
+		}
+	}
+
+	const open = api.EffectUnknown
+	f(errors.New("disk"), api.Error{Kind: api.KindInternal, Text: "disk", Effect: open})
 	// The handler's own timeout, not the call's.
-	f(context.DeadlineExceeded, api.Error{Kind: api.KindTimeout, Text: "context deadline exceeded"})
-	f(errors.New(long), api.Error{Kind: api.KindInternal, Text: long[:errorTextBytes]})
-	f(errors.New("x"+long), api.Error{Kind: api.KindInternal, Text: "x" + long[:errorTextBytes-2]})
+	f(context.DeadlineExceeded, api.Error{Kind: api.KindTimeout, Text: "context deadline exceeded", Effect: open})
+	f(errors.New(long), api.Error{Kind: api.KindInternal, Text: long[:errorTextBytes], Effect: open})
+	f(errors.New("x"+long), api.Error{Kind: api.KindInternal, Text: "x" + long[:errorTextBytes-2], Effect: open})
 }
 
 // TestKindsKeepTheirNumbers fails if the kinds are reordered, because nodes of different versions

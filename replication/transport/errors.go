@@ -9,6 +9,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 )
 
 // Outcomes of calls that got no response from a handler, for errors.Is. Each such error is also a
@@ -27,11 +28,11 @@ var (
 // outcomeError is the error of a call that got no response from a handler.
 type outcomeError struct {
 	outcome error // ErrUnreachable or ErrUnknown
-	err     *api.Error
+	err     error // an *api.Error
 	cause   error // why, or nil
 }
 
-func (e *outcomeError) Error() string { return e.err.Text }
+func (e *outcomeError) Error() string { return e.err.Error() }
 
 func (e *outcomeError) Unwrap() []error {
 	if e.cause == nil {
@@ -51,15 +52,15 @@ func unreachable(address string, cause error) error {
 	case api.KindOf(cause) == api.KindTimeout:
 		e.Kind, e.RetryAfter = api.KindTimeout, 0
 	}
+	e.Effect = api.EffectNone
 	e.Text = fmt.Sprintf("node %s was not reached: %v", address, cause)
 	return &outcomeError{outcome: ErrUnreachable, err: e, cause: cause}
 }
 
-// unknown returns the error of a call that may have had an effect. Its kind is KindTimeout, which
-// also means an unknown outcome for proposals to the log.
+// unknown returns the error of a call that may have had an effect.
 func unknown(address string, cause error) error {
-	text := fmt.Sprintf("call to node %s: the outcome is unknown: %v", address, cause)
-	return &outcomeError{outcome: ErrUnknown, err: &api.Error{Kind: api.KindTimeout, Text: text}, cause: cause}
+	err := effect.Unknown(api.KindTimeout, fmt.Sprintf("call to node %s: %v", address, cause))
+	return &outcomeError{outcome: ErrUnknown, err: err, cause: cause}
 }
 
 const (
@@ -77,6 +78,8 @@ const (
 // *api.Error, the kind, RetryAfter and code come from there. The text is always the whole text
 // of err. The end of a context is sent as a timeout, and any other error as an internal one. The
 // numbers of kinds are part of the protocol and must not change.
+//
+// The lowest bit of RetryAfter is set if the effect of the error differs from usualEffect.
 func appendError(dst []byte, err error) []byte {
 	e := api.Error{Kind: api.KindOf(err)}
 	var own *api.Error
@@ -85,12 +88,28 @@ func appendError(dst []byte, err error) []byte {
 	}
 	text := cut(err.Error(), errorTextBytes)
 	code := cut(string(e.Code), math.MaxUint8)
+	retry := uint64(max(e.RetryAfter, 0)/time.Microsecond) &^ unusualEffectBit
+	if api.EffectOf(err) != usualEffect(&e) {
+		retry |= unusualEffectBit
+	}
+
 	dst = append(dst, byte(e.Kind))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(max(e.RetryAfter, 0)/time.Microsecond))
+	dst = binary.BigEndian.AppendUint64(dst, retry)
 	dst = append(dst, byte(len(code)))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(len(text)))
 	dst = append(dst, code...)
 	return append(dst, text...)
+}
+
+const unusualEffectBit = 1
+
+// usualEffect returns the effect that most errors with the kind and the code of e have.
+func usualEffect(e *api.Error) api.Effect {
+	isInterruption := e.Kind == api.KindTimeout || e.Kind == api.KindClosed || e.Kind == api.KindInternal
+	if isInterruption && e.Code != api.CodeNotLeader {
+		return api.EffectUnknown
+	}
+	return api.EffectNone
 }
 
 // cut returns s, or as much of its beginning as fits in n bytes without splitting a rune.
@@ -118,10 +137,16 @@ func parseError(src []byte) (*api.Error, error) {
 	if text > errorTextBytes || len(rest) != code+text {
 		return nil, fmt.Errorf("an error with a code of %d bytes and a text of %d in %d", code, text, len(rest))
 	}
-	return &api.Error{
+
+	e := &api.Error{
 		Kind:       api.Kind(src[0]),
-		RetryAfter: time.Duration(retry) * time.Microsecond,
+		RetryAfter: time.Duration(retry&^unusualEffectBit) * time.Microsecond,
 		Code:       api.Code(rest[:code]),
 		Text:       string(rest[code:]),
-	}, nil
+	}
+	isUsual := retry&unusualEffectBit == 0
+	if isUsual == (usualEffect(e) == api.EffectUnknown) {
+		e.Effect = api.EffectUnknown
+	}
+	return e, nil
 }

@@ -2,6 +2,7 @@ package grpcserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -22,6 +23,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 )
@@ -82,8 +84,14 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 		s.metrics.inFlight.Inc()
 		defer s.metrics.inFlight.Dec()
 		c := &call{server: s, start: start}
-		err := s.admitAndRun(m, c, stream)
+		ctx, effects := effect.Track(stream.Context())
+		err := effects.Judge(s.admitAndRun(ctx, m, c, stream))
 		response := statusOf(err)
+		if err != nil {
+			_, isDenial := errors.AsType[*auth.Denial](err)
+			whole := effects.EffectOf(err, isDenial || m.rule.needs == auth.Read)
+			stream.SetTrailer(metadata.Pairs(effectTrailer, whole.String()))
+		}
 		switch response.Code() {
 		case codes.Internal:
 			s.log.Error("call failed", "method", m.label, "error", err)
@@ -112,14 +120,13 @@ const responseFactor = 3
 // admitAndRun makes the checks that come before the message is received, in their fixed order, and
 // then calls the method. If the method panics, the client gets the code Internal. Other calls are
 // not affected.
-func (s *Server) admitAndRun(m *method, c *call, stream grpc.ServerStream) (err error) {
+func (s *Server) admitAndRun(ctx context.Context, m *method, c *call, stream grpc.ServerStream) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.log.Error("panic in a method", "method", m.label, "panic", p, "stack", string(debug.Stack()))
 			err = fmt.Errorf("panic: %v", p)
 		}
 	}()
-	ctx := stream.Context()
 	if m.rule.needs != auth.Open { // health checks get a response even if the server is full
 		defer s.calls.Add(-1)
 		if s.calls.Add(1) > int64(s.options.MaxConcurrentCalls) {

@@ -72,6 +72,9 @@ func statusOf(err error) *status.Status {
 	return status.New(codes.Internal, "internal error: the server's log has the details")
 }
 
+// effectTrailer is the trailer of a failed call that has its api.Effect.
+const effectTrailer = "vectord-effect"
+
 // defaultRetryAfter is sent if the error does not say when to retry.
 const defaultRetryAfter = time.Second
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
+	writes "github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -96,7 +97,7 @@ func addTool[In, Out any](s *Server, spec toolSpec, run func(ctx context.Context
 		var out Out
 		ctx, cover := covering(ctx)
 		if err == nil {
-			out, err = run(ctx, in)
+			out, err = writes.Whole(ctx, func(ctx context.Context) (Out, error) { return run(ctx, in) })
 			s.audit(ctx, &spec, &in, err)
 		}
 		res := s.toolResult(spec.name, out, err)
@@ -274,6 +275,7 @@ func (s *Server) toolResult(name string, out any, err error) *sdk.CallToolResult
 type failure struct {
 	Code         string `json:"code"`
 	Message      string `json:"message"`
+	Effect       string `json:"effect,omitempty"` // only if the call may have had one
 	RetryAfterMS int64  `json:"retry_after_ms,omitempty"`
 }
 
@@ -290,6 +292,9 @@ func (s *Server) failureOf(what string, err error) failure {
 	var own *api.Error
 	if errors.As(err, &own) {
 		f.RetryAfterMS = own.RetryAfter.Milliseconds()
+		if own.Effect == api.EffectUnknown {
+			f.Effect = own.Effect.String()
+		}
 	}
 	return f
 }

@@ -326,10 +326,11 @@ func (s *Server) giveBack(b []byte) {
 func (s *Server) statusOf(t wire.FrameType, err error) *wire.Error {
 	var denied *auth.Denial
 	if errors.As(err, &denied) {
+		none := api.EffectNone.String()
 		if denied.Kind == auth.Forbidden {
-			return &wire.Error{Status: 403, Code: "forbidden", Text: denied.Text}
+			return &wire.Error{Status: 403, Code: "forbidden", Text: denied.Text, Effect: none}
 		}
-		return &wire.Error{Status: 401, Code: "unauthenticated", Text: denied.Text}
+		return &wire.Error{Status: 401, Code: "unauthenticated", Text: denied.Text, Effect: none}
 	}
 	s.logInternal(t, err)
 	e := wire.ErrorOf(err)

@@ -21,11 +21,11 @@ import (
 // sent as little-endian float32s in base64. Decimal numbers would take three times as much space
 // and time.
 
-// effect says whether a method changes something, and whether it may run twice.
-type effect byte
+// access says whether a method changes something, and whether it may run twice.
+type access byte
 
 const (
-	readOnly   effect = iota
+	readOnly   access = iota
 	mutating          // changes something, and must not run twice
 	idempotent        // changes something, and may run twice
 )
@@ -33,7 +33,7 @@ const (
 // method is a method of engine.ShardClient that takes a Q and returns an A.
 type method[Q, A any] struct {
 	number byte // sent to other nodes, so it must not change
-	effect effect
+	access access
 	do     func(context.Context, engine.ShardClient, Q) (A, error)
 }
 
@@ -41,7 +41,7 @@ type method[Q, A any] struct {
 var handlers = map[byte]func(ctx context.Context, s engine.ShardClient, body []byte) ([]byte, error){}
 
 // declare defines a method that other nodes can call.
-func declare[Q, A any](number byte, e effect, do func(context.Context, engine.ShardClient, Q) (A, error)) method[Q, A] {
+func declare[Q, A any](number byte, e access, do func(context.Context, engine.ShardClient, Q) (A, error)) method[Q, A] {
 	handlers[number] = func(ctx context.Context, s engine.ShardClient, body []byte) ([]byte, error) {
 		var q Q
 		if err := decode(body, &q); err != nil {

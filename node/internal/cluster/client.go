@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
@@ -43,7 +44,7 @@ var _ engine.ShardClient = shardClient{}
 func ask[Q, A any](ctx context.Context, r shardClient, m method[Q, A], question Q) (response A, err error) {
 	c := call{shard: r.placement.Shard, method: m.number}
 	switch {
-	case m.effect != readOnly:
+	case m.access != readOnly:
 	case reqctx.Linearizable(ctx):
 		c.freshness = confirmed
 	case reqctx.Stale(ctx):
@@ -54,10 +55,13 @@ func ask[Q, A any](ctx context.Context, r shardClient, m method[Q, A], question 
 		return err
 	}
 	may, err := r.manager.use(ctx, c.shard, c.freshness, here)
-	if may && (!retriable(err, m.effect) || r.manager.stop.Err() != nil) {
+	if may && (!retriable(err, m.access) || r.manager.stop.Err() != nil) {
 		return response, err
 	}
-	if !may && m.effect == readOnly {
+	if may {
+		noteFailure(ctx, err, m.access)
+	}
+	if !may && m.access == readOnly {
 		if complete, err := r.manager.useCopy(ctx, r.placement, here); complete {
 			return response, err
 		}
@@ -66,8 +70,8 @@ func ask[Q, A any](ctx context.Context, r shardClient, m method[Q, A], question 
 	if err != nil {
 		return response, err
 	}
-	reply, err := r.send(ctx, c, body, m.effect)
-	if err == nil && m.effect == readOnly {
+	reply, err := r.send(ctx, c, body, m.access)
+	if err == nil && m.access == readOnly {
 		err = reqctx.ReserveResponse(ctx, len(reply))
 	}
 	var decoded A // answer may have an outdated result of useCopy
@@ -80,13 +84,13 @@ func ask[Q, A any](ctx context.Context, r shardClient, m method[Q, A], question 
 // retriable reports whether a call that failed with err may be sent to another node. The reason for
 // the failure must be that a replica was closed. A node that closes its replica does not report
 // whether a change took effect, so changes that must not run twice are not sent again.
-func retriable(err error, e effect) bool {
+func retriable(err error, e access) bool {
 	return e != mutating && api.KindOf(err) == api.KindClosed
 }
 
 // send sends a call to a node that can answer it. If there is no such node, the method waits for
 // one. A call that may have had an effect is sent again only if it may run twice.
-func (sc shardClient) send(ctx context.Context, c call, body []byte, e effect) ([]byte, error) {
+func (sc shardClient) send(ctx context.Context, c call, body []byte, e access) ([]byte, error) {
 	attempts := c.attempts(e)
 	for deadline := time.Now().Add(sc.manager.o.LeaderWait); ; {
 		var last error
@@ -115,7 +119,7 @@ func (sc shardClient) send(ctx context.Context, c call, body []byte, e effect) (
 // attempts returns the freshness of each attempt to get a response. If the leader does not answer a
 // read, another copy may. The description of a collection helps to diagnose failures, so it
 // may even be outdated.
-func (c call) attempts(e effect) []freshness {
+func (c call) attempts(e access) []freshness {
 	switch {
 	case e != readOnly || c.freshness == stale:
 		return []freshness{c.freshness}
@@ -127,7 +131,7 @@ func (c call) attempts(e effect) []freshness {
 
 // askEach sends a call to one node after the other, until one answers or refuses it for good. The
 // result again says that none did.
-func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e effect) (reply []byte, again bool, err error) {
+func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e access) (reply []byte, again bool, err error) {
 	for _, node := range sc.nodes() {
 		if !sc.manager.reaches(node) {
 			err = errNoRoute(node)
@@ -150,11 +154,21 @@ func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e effect
 		if err == nil || !elsewhere && (e == mutating || !errors.Is(err, transport.ErrUnknown)) {
 			return reply, false, err
 		}
+
+		noteFailure(ctx, err, e)
 		if ctx.Err() != nil {
 			break
 		}
 	}
 	return nil, true, err
+}
+
+// noteFailure notes the effect of an attempt that another one will follow, whose error knows nothing
+// of this one.
+func noteFailure(ctx context.Context, err error, e access) {
+	if e != readOnly {
+		effect.Note(ctx, err)
+	}
 }
 
 // leaderLookup is the result of the last search for a shard's leader.
@@ -250,7 +264,7 @@ func (sc shardClient) Write(ctx context.Context, collection string, ops []api.Op
 	o api.WriteOptions) ([]api.UpdateResult, error) {
 	m := write
 	if o.IdempotencyKey != "" {
-		m.effect = idempotent
+		m.access = idempotent
 	}
 	return ask(ctx, sc, m, writeCall{collection, ops, o})
 }
@@ -259,7 +273,7 @@ func (sc shardClient) Write(ctx context.Context, collection string, ops []api.Op
 func (sc shardClient) WritePrepared(ctx context.Context, collection string, w engine.PreparedWrite) (int, error) {
 	m := writePrepared
 	if w.Key != "" {
-		m.effect = idempotent
+		m.access = idempotent
 	}
 	return ask(ctx, sc, m, askCall[engine.PreparedWrite]{collection, w})
 }

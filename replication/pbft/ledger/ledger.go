@@ -30,6 +30,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/pbft"
@@ -279,7 +280,7 @@ func (l *Log) Barrier(ctx context.Context) (uint64, error) {
 
 func (l *Log) wait(ctx context.Context, p *proposal) (logentry.Result, error) {
 	if err := ctx.Err(); err != nil {
-		return logentry.Result{}, api.Errorf(api.KindTimeout, "not accepted, and without effect: %v", err)
+		return logentry.Result{}, effect.NotAccepted(err)
 	}
 	p.outcome = make(chan outcome, 1)
 	if err := l.accept(p); err != nil {
@@ -290,8 +291,7 @@ func (l *Log) wait(ctx context.Context, p *proposal) (logentry.Result, error) {
 	case o := <-p.outcome:
 		return o.result, o.err
 	case <-ctx.Done():
-		return logentry.Result{}, api.Errorf(api.KindTimeout,
-			"the outcome is unknown, the write may still take effect: %v", cmp.Or(l.Writable(), ctx.Err()))
+		return logentry.Result{}, effect.Unknown(api.KindTimeout, cmp.Or(l.Writable(), ctx.Err()))
 	}
 }
 
@@ -385,7 +385,7 @@ func (l *Log) abandon() {
 	}
 	err := l.failed
 	if err == nil {
-		err = api.Errorf(api.KindTimeout, "the outcome is unknown: the ledger was closed before the members agreed")
+		err = effect.Unknown(api.KindTimeout, "the ledger was closed before the members agreed")
 	}
 	for _, p := range proposals {
 		p.outcome <- outcome{err: err}
