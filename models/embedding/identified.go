@@ -166,20 +166,31 @@ type watched struct {
 
 func (w watched) Embed(ctx context.Context, texts []string) ([][]float32, error) {
 	if _, err := w.of.Fingerprint(ctx, false); err != nil {
-		return nil, err
+		return nil, blame(err, 0)
 	}
 	last := w.of.last.Load()
 	vectors, err := w.Embedder.Embed(ctx, append(slices.Clip(texts), w.of.Passage+fingerprintTexts[0]))
 	if err != nil {
-		return nil, err
+		return nil, blame(err, len(texts))
 	}
 	if last.first.Matches(api.NewModelFingerprint(vectors[len(texts):]), api.Dot) && w.of.last.Load().same(last) {
 		return vectors[:len(texts)], nil
 	}
 	if err := w.of.measure(ctx, last); err != nil {
-		return nil, err
+		return nil, blame(err, 0)
 	}
 	return nil, errWeightsChanged
+}
+
+// blame returns the error of a call that began with so many texts of the caller. The other texts were
+// fingerprintTexts, which every model accepts. If one of these is refused, the endpoint is failing,
+// and the caller may try again.
+func blame(err error, callersTexts int) error {
+	about, ok := errors.AsType[*TextError](err)
+	if !ok || about.Index < callersTexts {
+		return err
+	}
+	return api.Errorf(api.KindOverloaded, "the embedding endpoint is failing: a test text %v", about.Err)
 }
 
 func (m *measurement) same(other *measurement) bool {
