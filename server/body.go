@@ -69,6 +69,18 @@ type requestBody struct {
 	buffer   []byte
 }
 
+// receiveFirst reads the body of a request that may change something, before its handler runs. Many
+// handlers need no body, but must not act on half a request either. The handlers of snapshots, files
+// and states check their parameters first, and then read their large bodies themselves.
+func (b *requestBody) receiveFirst() error {
+	h := &b.http.Request.Header
+	if n := h.ContentLength(); n == 0 || n == noBody || isUpload(h) || isDocumentFile(h) || isStateWrite(h) {
+		return nil
+	}
+	_, err := b.read()
+	return err
+}
+
 // read reads the body and decompresses it. The bytes are valid until release is called.
 func (b *requestBody) read() ([]byte, error) { return b.readUpTo(b.limits.bytes) }
 
@@ -94,7 +106,7 @@ func (b *requestBody) readUpTo(limit int) ([]byte, error) {
 	if n := h.ContentLength(); n > limit {
 		return nil, b.limits.errTooLarge(int64(limit))
 	}
-	stream := b.http.RequestBodyStream()
+	stream := bodyStream(b.http)
 	if stream == nil {
 		return nil, nil
 	}
@@ -122,12 +134,7 @@ func (b *requestBody) readUpTo(limit int) ([]byte, error) {
 	}
 	var err error
 	if compressed {
-		// Limit the input too: an endless stream of empty blocks would never reach the output
-		// limit.
-		err = decompress(encoding, io.LimitReader(stream, int64(limit)), func(src io.Reader) (err error) {
-			b.buffer, err = b.fill(newBuffer(size), src, limit)
-			return err
-		})
+		err = b.fillDecompressed(encoding, stream, size, limit)
 	} else {
 		b.buffer, err = b.fill(newBuffer(size), stream, limit)
 	}
@@ -136,6 +143,23 @@ func (b *requestBody) readUpTo(limit int) ([]byte, error) {
 	}
 	b.complete = true
 	return b.buffer, nil
+}
+
+// fillDecompressed reads a compressed body into a new buffer of the given size.
+func (b *requestBody) fillDecompressed(encoding string, stream io.Reader, size, limit int) error {
+	// Limit the input too: an endless stream of empty blocks would never reach the output limit.
+	input := &io.LimitedReader{R: stream, N: int64(limit) + 1}
+	err := decompress(encoding, input, func(src io.Reader) (err error) {
+		b.buffer, err = b.fill(newBuffer(size), src, limit)
+		return err
+	})
+	if err == nil { // a decoder may stop before the body ends
+		_, err = io.Copy(io.Discard, input)
+	}
+	if input.N == 0 {
+		return b.limits.errTooLarge(int64(limit))
+	}
+	return err
 }
 
 // firstBufferBytes is the size of a new buffer.

@@ -138,12 +138,11 @@ func (s *Server) ServeForwarded(ctx context.Context, request []byte) ([]byte, er
 	received := &own.Request
 	// Handlers read the body as a stream, once they have reserved memory for it. So nothing copies it
 	// here.
-	unread := bytes.NewReader(request)
-	body := bufio.NewReader(unread)
+	body := bufio.NewReader(bytes.NewReader(request))
 	if err := received.Header.Read(body); err != nil {
 		return nil, api.Errorf(api.KindInvalid, "malformed request of another node: %v", err)
 	}
-	received.SetBodyStream(body, body.Buffered()+unread.Len())
+	received.SetBodyStream(body, max(0, received.Header.ContentLength()))
 	s.handle(&own)
 	if err, ok := own.UserValue(misroutedKey{}).(error); ok {
 		return nil, err

@@ -149,6 +149,11 @@ func (s *Server) runHandler(r *request) error {
 		}
 	}
 
+	if r.route.needs > permissionRead {
+		if err := r.body.receiveFirst(); err != nil {
+			return err
+		}
+	}
 	if !r.route.readsPoints() {
 		return r.respond()
 	}

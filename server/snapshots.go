@@ -207,7 +207,7 @@ func (a *snapshotsAPI) uploadSnapshot(r *request) error {
 	if err := errors.Join(rest.CheckPriority(string(args.Peek("priority"))), o.Check()); err != nil {
 		return rest.InQuery(err)
 	}
-	part, rest, err := snapshotPart(r)
+	part, err := snapshotPart(r)
 	if err != nil {
 		return err
 	}
@@ -218,30 +218,27 @@ func (a *snapshotsAPI) uploadSnapshot(r *request) error {
 	if err != nil {
 		return err
 	}
-	if _, err := io.CopyN(io.Discard, rest, partBytesMax); errors.Is(err, io.EOF) {
-		r.body.complete = true
-	}
+	r.body.complete = true
 	return a.long(r, "recover an uploaded snapshot", func(ctx context.Context) (any, error) { return true, recoverIt(ctx) })
 }
 
-// snapshotPart finds the snapshot in the request's body, which is a form. The first result reads
-// the snapshot, and the second one reads the whole form.
-func snapshotPart(r *request) (part, body io.Reader, err error) {
+// snapshotPart finds the snapshot in the request's body, which is a form.
+func snapshotPart(r *request) (io.Reader, error) {
 	h := &r.http.Request.Header
 	if encoding := h.ContentEncoding(); len(encoding) > 0 && string(encoding) != "identity" {
-		return nil, nil, api.Errorf(api.KindUnsupported, "Content-Encoding %s is not offered for snapshots",
+		return nil, api.Errorf(api.KindUnsupported, "Content-Encoding %s is not offered for snapshots",
 			api.Excerpt(encoding))
 	}
 	kind, parameters, err := mime.ParseMediaType(string(h.ContentType()))
 	if err != nil || kind != "multipart/form-data" || parameters["boundary"] == "" {
-		return nil, nil, api.Errorf(api.KindInvalid, "Content-Type %s, expected multipart/form-data with a boundary",
+		return nil, api.Errorf(api.KindInvalid, "Content-Type %s, expected multipart/form-data with a boundary",
 			api.Excerpt(h.ContentType()))
 	}
-	stream := r.http.RequestBodyStream()
+	stream := bodyStream(r.http)
 	if stream == nil {
-		return nil, nil, api.Errorf(api.KindInvalid, "the body is empty")
+		return nil, api.Errorf(api.KindInvalid, "the body is empty")
 	}
-	body = &snapshotUpload{r: stream, http: r.http, timeout: r.timeout,
+	body := &snapshotUpload{r: stream, http: r.http, timeout: r.timeout,
 		left: r.body.limits.snapshotBytes}
 	form := multipart.NewReader(body, parameters["boundary"])
 	for range maxUploadParts {
@@ -250,29 +247,35 @@ func snapshotPart(r *request) (part, body io.Reader, err error) {
 			break
 		}
 		if err != nil {
-			return nil, nil, readError(err, r.timeout.String())
+			return nil, readError(err, r.timeout.String())
 		}
 		if p.FormName() == "snapshot" {
-			return &formPart{p, r.timeout}, body, nil
+			return &formPart{p, body, r.timeout}, nil
 		}
 		if n, err := io.Copy(io.Discard, io.LimitReader(p, partBytesMax+1)); err != nil || n > partBytesMax {
-			return nil, nil, api.Errorf(api.KindInvalid, "the form's part %q before the snapshot is larger than %d bytes or broken",
+			return nil, api.Errorf(api.KindInvalid, "the form's part %q before the snapshot is larger than %d bytes or broken",
 				api.Excerpt(p.FormName()), partBytesMax)
 		}
 	}
-	return nil, nil, api.Errorf(api.KindInvalid, "the form has no part `snapshot`, or more than %d before it",
+	return nil, api.Errorf(api.KindInvalid, "the form has no part `snapshot`, or more than %d before it",
 		maxUploadParts)
 }
 
-// formPart is a part of a form. It converts errors into ones for the client.
+// formPart is a part of a form. It ends only when the whole body has arrived, and converts errors
+// into ones for the client.
 type formPart struct {
-	r       io.Reader
+	r, body io.Reader
 	timeout time.Duration
 }
 
 // Read implements io.Reader.
 func (p *formPart) Read(b []byte) (int, error) {
 	n, err := p.r.Read(b)
+	if errors.Is(err, io.EOF) {
+		if _, cut := io.Copy(io.Discard, p.body); cut != nil {
+			err = cut
+		}
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = readError(err, p.timeout.String())
 	}

@@ -6,8 +6,10 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -553,6 +555,30 @@ func TestReceiving(t *testing.T) {
 		err := count(ctx, conn, "c")
 		return err == nil || status.Code(err) == codes.NotFound
 	})
+}
+
+// TestCutMessageChangesNothing ends a call after each byte of its message. Some of these beginnings are
+// valid messages.
+func TestCutMessageChangesNothing(t *testing.T) {
+	engine := oracle.New()
+	conn := serveAndDial(t, engine, Options{})
+	message, err := proto.Marshal(&qdrant.CreateCollection{CollectionName: "c", ShardNumber: new(uint32(1))})
+	testutil.Must(t, err)
+	framed := append([]byte{0, 0, 0, 0, byte(len(message))}, message...)
+
+	transport := &http.Transport{Protocols: new(http.Protocols)}
+	transport.Protocols.SetUnencryptedHTTP2(true)
+	defer transport.CloseIdleConnections()
+	for n := range len(framed) + 1 {
+		response, err := (&http.Client{Transport: transport}).Post("http://"+conn.Target()+"/qdrant.Collections/Create",
+			"application/grpc", bytes.NewReader(framed[:n]))
+		testutil.Must(t, err)
+		_, _ = io.Copy(io.Discard, response.Body)
+		response.Body.Close()
+		if _, err := engine.CollectionInfo("c"); (err == nil) != (n == len(framed)) {
+			t.Fatalf("after %d of %d bytes, the collection gives %v", n, len(framed), err)
+		}
+	}
 }
 
 // TestShutdown checks that a running call gets its response, and that a call that does not end is

@@ -545,6 +545,22 @@ func TestMalformed(t *testing.T) {
 	})
 }
 
+func TestCutFrameChangesNothing(t *testing.T) {
+	within(t, tcpserver.Options{}, func(t *testing.T, p *pipes, scheduler *fake, _ *tcpserver.Server) {
+		frame, _ := wire.AppendFrame(nil, wire.FrameSubmitBatch, 0, 2, &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{}, {}}})
+		for n := 1; n <= len(frame); n++ {
+			r := p.connect(t)
+			r.Write(frame[:n])
+			synctest.Wait()
+			r.Close()
+			synctest.Wait()
+			if submitted := scheduler.submitted.Load(); (submitted > 0) != (n == len(frame)) {
+				t.Fatalf("%d of %d bytes have submitted %d tasks", n, len(frame), submitted)
+			}
+		}
+	})
+}
+
 // TestCredits checks that the server stops reading from a connection with too many unanswered
 // frames, and continues after answering them.
 func TestCredits(t *testing.T) {
