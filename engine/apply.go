@@ -171,7 +171,7 @@ func (a *Applier) afterCommit() {
 		db.release(c)
 	}
 	for _, release := range a.release {
-		db.background.Go(release)
+		db.inBackground(release)
 	}
 	for _, c := range a.retired {
 		db.handover.retire(c)

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -31,7 +32,7 @@ func (db *DB) Archive(ctx context.Context) (io.ReadCloser, error) {
 	giveUp := context.AfterFunc(ctx, func() { _ = w.CloseWithError(context.Cause(ctx)) })
 	go func() {
 		defer end()
-		err := writeArchive(ctx, db.reader, w, "")
+		err := service.Try(db.logger, func() error { return writeArchive(ctx, db.reader, w, "") })
 		giveUp()
 		_ = w.CloseWithError(err)
 	}()

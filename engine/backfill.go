@@ -70,7 +70,7 @@ func (m *backfiller) ChangeModels(ctx context.Context) {
 
 		progress := false
 		for _, id := range m.catalog.ChangingModels() {
-			progress = m.advance(ctx, id) || progress
+			service.Do(m.logger, func() { progress = m.advance(ctx, id) || progress })
 		}
 		if progress {
 			continue

@@ -31,13 +31,17 @@ func (m *backfiller) EmbedWaiting(ctx context.Context) {
 
 	var workers sync.WaitGroup
 	defer workers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // after a panic too
+
 	for started := map[string]bool{}; ctx.Err() == nil; {
 		stored := m.stored.next()
 		for _, col := range m.catalog.Awake() {
 			if spec := backfilledSpec(col); spec != nil && !started[spec.Model] {
 				started[spec.Model] = true
-				w := newPassageWorker(m, spec.Model)
-				workers.Go(func() { w.run(ctx) })
+				workers.Go(func() {
+					service.Keep(ctx, m.logger, func(ctx context.Context) { newPassageWorker(m, spec.Model).run(ctx) })
+				})
 			}
 		}
 
@@ -92,7 +96,11 @@ func (b *passageBatch) advance(ctx context.Context) bool {
 		ids = f.take()
 	}
 
-	embedded, err := b.embed(ctx, ids)
+	embedded := 0
+	err := service.Try(b.logger, func() (err error) {
+		embedded, err = b.embed(ctx, ids)
+		return err
+	})
 	switch {
 	case errors.Is(err, errOvertaken):
 		return false

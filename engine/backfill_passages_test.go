@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 )
@@ -168,6 +169,23 @@ func TestEmbeddingStalls(t *testing.T) {
 		}
 		b.finds("new")
 		b.beforeEmbedding.Store(nil)
+		b.awaitEmbedded()
+	})
+}
+
+func TestPanicOfTheModelCostsOneBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newDocumentBench(t, 1, false)
+		before := service.Panics()
+		b.beforeEmbedding.Store(new(func(context.Context, string) error { panic("in the model") }))
+		b.add(api.NewDocument{Name: "pets", Text: "# the price of the hound"})
+		time.Sleep(time.Minute)
+		if n, problem := service.Panics()-before, b.info().Problem; n == 0 || n > 60 || !strings.Contains(problem, "in the model") {
+			t.Errorf("got %d panics and the problem %q, want a few, and their value", n, problem)
+		}
+
+		b.beforeEmbedding.Store(nil)
+		time.Sleep(backfillPauseMax)
 		b.awaitEmbedded()
 	})
 }

@@ -238,7 +238,8 @@ func (w *passageWorker) begin(ctx context.Context, l *lane) (run func()) {
 		w.events <- func() { w.callEnded(l.owner) }
 	})
 	return func() {
-		progress := b.advance(ctx)
+		progress := false
+		service.Do(w.logger, func() { progress = b.advance(ctx) })
 		b.endCall()
 		w.events <- func() { w.batchEnded(l, progress) }
 	}

@@ -197,7 +197,7 @@ func newDB(store *storage.Store, o Options) *DB {
 		Now: now, AwaitField: db.fields.await, Flags: o.Flags, Searching: new(atomic.Int64),
 		Findings:      query.NewFindings(),
 		RecordsModels: o.ShardNumber == nil && !o.Untrusted, // a shard gets fingerprints from the main DB
-		Background:    func(task func(context.Context)) { db.background.Go(func() { task(db.stop) }) }}
+		Background:    func(task func(context.Context)) { db.inBackground(func() { task(db.stop) }) }}
 	db.memories = memories.New(db.reader, m.memories, db.pending.of)
 	db.recall = &recall.Measurer{Next: db.vectorsToMeasure, Searching: db.reader.Searching, Stop: db.stop,
 		Wake: db.resources.Indexing.Loaded, Log: o.Logger, Measurements: m.recallMeasurements, Seconds: m.recallSeconds}
@@ -237,18 +237,26 @@ func (db *DB) Lead(leading bool) {
 func (db *DB) Start(log Log) {
 	db.log.Log = log
 	if len(db.models) > 0 && db.shardNumber == nil { // the main DB also has the collections of shards
-		db.background.Go(db.checker.start(db.stop))
+		db.keepRunning(db.checker.start(db.stop))
 	}
 	db.started.Store(true)
-	db.background.Go(db.maintain)
-	db.background.Go(db.recall.Run)
-	db.background.Go(db.indexTexts)
+	db.keepRunning(db.maintain)
+	db.keepRunning(db.recall.Run)
+	db.keepRunning(db.indexTexts)
 	db.background.Go(func() {
-		db.leader.Run(db.stop, db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run,
+		db.leader.Run(db.stop, db.logger, db.fields.Run, db.expirer.Run, db.driver.Run, db.janitor.Run,
 			db.backfiller.ChangeModels, db.backfiller.EmbedWaiting)
 	})
 	db.Lead(!db.followsLeader())
 	db.eachIndex((*vectorindex.Index).Kick)
+}
+
+// inBackground starts work that Close waits for.
+func (db *DB) inBackground(work func()) { db.background.Go(func() { service.Do(db.logger, work) }) }
+
+// keepRunning starts a loop that ends with db.stop, and begins again after a panic.
+func (db *DB) keepRunning(loop func()) {
+	db.background.Go(func() { service.Keep(db.stop, db.logger, func(context.Context) { loop() }) })
 }
 
 func (db *DB) ready() error {
@@ -304,7 +312,7 @@ func (db *DB) eachIndex(fn func(*vectorindex.Index)) {
 // release frees the memory and the derived files of a dropped collection, whose rows are already
 // deleted.
 func (db *DB) release(c *catalog.Collection) {
-	db.background.Go(func() {
+	db.inBackground(func() {
 		if c.Whole() == c { // not just a shard key
 			db.catalog.Rates.Drop(c.ID)
 		}
@@ -346,7 +354,7 @@ func (db *DB) indexTexts() {
 
 	for {
 		for _, col := range db.catalog.Awake() {
-			err := indexTextsOf(col, next)
+			err := service.Try(db.logger, func() error { return indexTextsOf(col, next) })
 			if err != nil && !errors.Is(err, context.Canceled) {
 				db.logger.Warn("indexing or saving the words of texts failed and will be tried again", "collection", col.Name, "error", err)
 			}

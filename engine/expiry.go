@@ -39,7 +39,8 @@ func (e *expirer) Run(ctx context.Context) {
 	for service.Sleep(ctx, service.Aligned(sweepInterval)) == nil {
 		for _, col := range e.catalog.Awake() {
 			for _, s := range col.Shards {
-				if err := e.sweepShard(ctx, col, s); err != nil && ctx.Err() == nil {
+				err := service.Try(e.logger, func() error { return e.sweepShard(ctx, col, s) })
+				if err != nil && ctx.Err() == nil {
 					e.logger.Error("removing expired points failed, reads leave them out",
 						"collection", col.Name, "error", err)
 				}

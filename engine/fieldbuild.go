@@ -32,7 +32,8 @@ func (b *fieldBuilder) Run(ctx context.Context) {
 				if d.Ready || d.Problem != "" {
 					continue
 				}
-				if err := b.build(ctx, col, d); err != nil && ctx.Err() == nil {
+				err := service.Try(b.logger, func() error { return b.build(ctx, col, d) })
+				if err != nil && ctx.Err() == nil {
 					b.logger.Warn("building a payload index failed and will be tried again",
 						"collection", col.Name, "field", d.Name, "error", err)
 				}

@@ -33,13 +33,17 @@ type pendingDriver struct {
 func (d *pendingDriver) Run(ctx context.Context) {
 	var driving sync.WaitGroup
 	defer driving.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // after a panic too
 	var started []pendingWrite
 	for {
 		changed := d.writes.changes.next()
 		all := d.writes.committed()
 		for _, w := range all {
 			if positionOf(started, w.Index) < 0 {
-				driving.Go(func() { d.drive(ctx, w.collection, w.Pending) })
+				driving.Go(func() {
+					service.Keep(ctx, d.logger, func(ctx context.Context) { d.drive(ctx, w.collection, w.Pending) })
+				})
 			}
 		}
 		started = all

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // The number of shards of a distributed collection changes in these steps:
@@ -245,7 +245,7 @@ func (co *Coordinator) reshardingProgress(c *catalog.Collection) (*api.Reshardin
 	progress := &api.ReshardingProgress{Shards: len(c.Resharding.Shards)}
 	points := make([]int, progress.Shards)
 
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for i, p := range c.Resharding.Shards {
 		shard, err := co.reader.ShardClient(p)
 		if err != nil {

@@ -141,7 +141,7 @@ func (s *staging) run(ctx context.Context, config api.CollectionConfig, m *catal
 	if err := s.create(ctx, config, m); err != nil {
 		return err
 	}
-	renewing.Go(func() { cancel(s.renew(ctx)) })
+	renewing.Go(func() { cancel(service.Try(nil, func() error { return s.renew(ctx) })) })
 	if err := s.fill(ctx, m.Keys, sources); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
@@ -254,7 +254,7 @@ func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 		})
 	}
 	errs := make([]error, len(col.Placement))
-	var sent sync.WaitGroup
+	var sent service.WaitGroup
 	for shardIndex, part := range col.Divided(ops) {
 		if len(part) > 0 {
 			sent.Go(func() { errs[shardIndex] = s.send(ctx, shardIndex, part) })

@@ -115,7 +115,7 @@ func (m *Manager) serve(ctx context.Context) error {
 			return err
 		}
 		for i := range leased {
-			working.Go(func() { m.work(ctx, &leased[i]) })
+			working.Go(func() { service.Do(m.o.Logger, func() { m.work(ctx, &leased[i]) }) })
 		}
 	}
 }
@@ -124,7 +124,9 @@ func (m *Manager) serve(ctx context.Context) error {
 func (m *Manager) work(term context.Context, task *api.Task) {
 	ctx, done := m.running.add(term, task.ID)
 	defer done()
-	err := m.keepingLease(ctx, task, func(ctx context.Context) error { return m.learn(ctx, task) })
+	err := service.Try(m.o.Logger, func() error {
+		return m.keepingLease(ctx, task, func(ctx context.Context) error { return m.learn(ctx, task) })
+	})
 	if err == nil || term.Err() != nil { // the next leader ends the lease
 		return
 	}
@@ -156,7 +158,7 @@ var errCancelled = errors.New("the task was cancelled")
 // cancelled or its lease is lost.
 func (m *Manager) keepingLease(ctx context.Context, task *api.Task, f func(context.Context) error) error {
 	ctx, stop := context.WithCancelCause(ctx)
-	var beating sync.WaitGroup
+	var beating service.WaitGroup
 	defer beating.Wait()
 	defer stop(nil)
 	beating.Go(func() {

@@ -196,7 +196,7 @@ func (n *Node) open(c *Config) (err error) {
 			return err
 		}
 	}
-	n.startChecks()
+	n.startChecks(c.Logger)
 	if n.replica.Scheduler == nil {
 		return nil
 	}
@@ -260,12 +260,12 @@ func (n *Node) Memories() *memory.Manager { return n.memories }
 
 // startChecks starts the goroutines that advance rollouts and find facts. They work only while this
 // node leads. It also starts the purger.
-func (n *Node) startChecks() {
+func (n *Node) startChecks(logger *slog.Logger) {
 	o := flags.RunOptions{Leading: func() bool { return true }}
 	if n.cluster != nil {
 		o.Leading, o.ToLeader = n.cluster.Group().Leading, n.cluster.SendFlagMetrics
 	}
-	checks := service.NewGroup(context.Background())
+	checks := service.NewGroup(context.Background(), logger)
 	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
 	if tasks := n.replica.Scheduler; tasks != nil {
 		checks.Go(n.purger.work,

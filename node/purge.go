@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -291,7 +290,7 @@ func (p *Purger) askAll(ctx context.Context, request api.Timestamp) (through api
 		}
 	}
 	responses := make([]purgeProgress, len(members))
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for i, m := range members {
 		asked.Go(func() { responses[i] = p.ask(ctx, m) })
 	}

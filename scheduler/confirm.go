@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // This file keeps tasks from agents whose hosts have vanished while their polls wait.
@@ -46,7 +47,7 @@ func (d *dispatcher) awaitConfirmation(ctx context.Context, p *poll) {
 	u := &unconfirmed{poll: p, traits: a.traits.Load()}
 	a.unconfirmed = append(a.unconfirmed, u)
 
-	u.timer = time.AfterFunc(confirmWithin, func() {
+	expire := func() {
 		d.state.Lock()
 		defer d.state.Unlock()
 		if d.closed || !u.remove() {
@@ -58,7 +59,8 @@ func (d *dispatcher) awaitConfirmation(ctx context.Context, p *poll) {
 		}
 		d.putBack(p, 0)
 		d.wake.signal()
-	})
+	}
+	u.timer = time.AfterFunc(confirmWithin, func() { service.Do(d.logger, expire) })
 }
 
 // remove ends the wait for a confirmation. It returns false if the wait has ended before.

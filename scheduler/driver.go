@@ -49,7 +49,8 @@ func (d *driver) Run(ctx context.Context) {
 		d.sleep(ctx, proposalBackoff)
 	}
 	for ctx.Err() == nil {
-		wait := d.step(ctx)
+		wait := service.PanicBackoff.First
+		service.Do(d.logger, func() { wait = d.step(ctx) })
 		if wait == driveAtLeast { // no timer is near, so wake with the other idle loops
 			wait = service.UntilSecond()
 		}
@@ -61,12 +62,13 @@ func (d *driver) Run(ctx context.Context) {
 
 // step handles due timers, and returns how long to wait before the next step.
 func (d *driver) step(ctx context.Context) (wait time.Duration) {
-	d.state.Lock()
-	now := d.now()
-	_, due := d.state.timers.next()
-	_, volatileDue := d.state.volatile.timers.next()
-	d.due, d.volatileDue = due, volatileDue
-	d.state.Unlock()
+	var now, due, volatileDue int64
+	d.state.locked(func() {
+		now = d.now()
+		_, due = d.state.timers.next()
+		_, volatileDue = d.state.volatile.timers.next()
+		d.due, d.volatileDue = due, volatileDue
+	})
 	switch {
 	case volatileDue != 0 && volatileDue <= now:
 		d.proposer.inMemory(func(x *tx) {

@@ -38,7 +38,7 @@ func (s *Scheduler) beginLeadership() *leadership {
 			elected: make(chan struct{}), wake: newWakeup()},
 		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
 	}
-	l.services = service.NewGroup(s.stop)
+	l.services = service.NewGroup(s.stop, s.o.Logger)
 	l.stop = l.services.Context()
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -66,7 +66,7 @@ func (s *Scheduler) endLeadership() {
 
 // WhileLeading runs further services of the leader until ctx ends; see service.Leader.Run.
 func (s *Scheduler) WhileLeading(ctx context.Context, services ...service.Func) {
-	s.leader.Run(ctx, services...)
+	s.leader.Run(ctx, s.o.Logger, services...)
 }
 
 // lead returns the current leadership, or an error if this node does not lead.

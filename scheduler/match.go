@@ -185,14 +185,15 @@ func (d *dispatcher) compareAll(q *queue, tasks []*task) (current bool) {
 		queries[i] = d.query(t, now)
 		slow = slow || queries[i].slow()
 	}
-	if slow {
-		d.state.Unlock()
+	compare := func() {
+		for i := range queries {
+			found[i] = queries[i].run()
+		}
 	}
-	for i := range queries {
-		found[i] = queries[i].run()
-	}
 	if slow {
-		d.state.Lock()
+		d.state.unlocked(compare)
+	} else {
+		compare()
 	}
 	if d.closed || q.rematches != rematches {
 		return false

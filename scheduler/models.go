@@ -413,18 +413,18 @@ func (d *dispatcher) refreshAgents(ctx context.Context, size int, o *outdated) (
 	for i, a := range agents {
 		configs[i], before[i] = a.config, a.traits.Load()
 	}
-	d.state.Unlock()
 	after := make([]traits, len(agents))
-	for i := 0; i < len(agents) && err == nil; i++ {
-		after[i] = *before[i]
-		after[i].descriptions, err = affinity.DescribeAgain(ctx, agents[i].id, configs[i], before[i].made, size, d.embed)
-		if api.KindOf(err) == api.KindUnprocessable {
-			d.logger.Warn("the new embedding model refuses the texts of an agent: register it with other texts",
-				"agent", agents[i].id, "error", err)
-			after[i].descriptions, err = affinity.WithoutVectors(before[i].descriptions), nil
+	d.state.unlocked(func() {
+		for i := 0; i < len(agents) && err == nil; i++ {
+			after[i] = *before[i]
+			after[i].descriptions, err = affinity.DescribeAgain(ctx, agents[i].id, configs[i], before[i].made, size, d.embed)
+			if api.KindOf(err) == api.KindUnprocessable {
+				d.logger.Warn("the new embedding model refuses the texts of an agent: register it with other texts",
+					"agent", agents[i].id, "error", err)
+				after[i].descriptions, err = affinity.WithoutVectors(before[i].descriptions), nil
+			}
 		}
-	}
-	d.state.Lock()
+	})
 	if err != nil || d.outdated[size] != o {
 		return err
 	}
@@ -456,9 +456,11 @@ func (d *dispatcher) refreshTasks(ctx context.Context, size int, o *outdated) er
 			rosters = append(rosters, d.rosterOf(t.queue, t.scope()))
 		}
 	}
-	d.state.Unlock()
-	readings, err := affinity.ReadEach(ctx, texts, size, d.embed, func(i int) affinity.Vocabulary { return rosters[i].Vocabulary })
-	d.state.Lock()
+	var readings []affinity.Reading
+	var err error
+	d.state.unlocked(func() {
+		readings, err = affinity.ReadEach(ctx, texts, size, d.embed, func(i int) affinity.Vocabulary { return rosters[i].Vocabulary })
+	})
 	if err != nil || d.outdated[size] != o {
 		return err
 	}

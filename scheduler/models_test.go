@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // embedOtherwise has the size of embedWords. To it, "bill" means what "bug" means to embedWords.
@@ -101,6 +102,27 @@ func TestSameModelEmbedsNothingAgain(t *testing.T) {
 	h.restartWith(embedWords)
 	h.accepted("desk", api.NewTask{Text: "new bill"})
 	h.expectTexts("bill", "new bill")
+}
+
+// TestNewModelPanics lets the model panic while the dispatcher has released the state's lock.
+func TestNewModelPanics(t *testing.T) {
+	for _, broken := range []string{"bug", "old bill"} { // the text of an agent, and of a task
+		h := newTrades(t)
+		h.accepted("desk", api.NewTask{Text: "old bill"})
+		h.restartWith(func(ctx context.Context, texts []string, size int, queries bool) ([][]float32, error) {
+			if broken != "" && strings.Contains(strings.Join(texts, "\n"), broken) {
+				broken = ""
+				panic("in the model")
+			}
+			return embedOtherwise(ctx, texts, size, queries)
+		})
+		if service.Do(h.s.o.Logger, h.refreshAll) {
+			t.Errorf("the model did not get %q", broken)
+		}
+		h.refreshAll()
+		h.expectTexts("bill", "old bill")
+		h.close()
+	}
 }
 
 func TestNewModelFails(t *testing.T) {

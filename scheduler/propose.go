@@ -132,6 +132,6 @@ func (s *Scheduler) change(ctx context.Context, id api.TaskID, command []byte) (
 // inMemory applies a change to tasks that are only in memory.
 func (s *Scheduler) inMemory(apply func(x *tx)) {
 	s.state.Lock()
+	defer s.unlockAndWake()
 	s.announce(s.state.applyInMemory(s.now(), apply))
-	s.unlockAndWake()
 }

@@ -41,15 +41,16 @@ func (s *Scheduler) Purge(ctx context.Context) error {
 // unswept reports whether there are rows of states or tasks that had expired at the given time. In
 // a deleted queue, all tasks that had ended count as expired.
 func (s *Scheduler) unswept(now int64) (left bool, err error) {
-	s.state.Lock()
-	f, _ := s.state.search(&api.TaskScroll{}, now) // cannot fail without a queue
-	lists := f.lists()
-	for i := range lists {
-		if s.state.deleted[lists[i].queue.id] != nil {
-			lists[i].ExpiredBy = now
+	var lists []stored
+	s.state.locked(func() {
+		f, _ := s.state.search(&api.TaskScroll{}, now) // cannot fail without a queue
+		lists = f.lists()
+		for i := range lists {
+			if s.state.deleted[lists[i].queue.id] != nil {
+				lists[i].ExpiredBy = now
+			}
 		}
-	}
-	s.state.Unlock()
+	})
 	left = len(s.state.shared.Expired(now, 1)) > 0
 	for i := 0; i < len(lists) && !left && err == nil; i++ {
 		l := &lists[i]

@@ -584,9 +584,7 @@ func (d *dispatcher) screen(ctx context.Context, q *queue, c *commands.Submit, r
 func (d *dispatcher) reject(q *queue, n *api.NewTask) error {
 	t := newTask(api.TaskID{}, q, n)
 	query := d.query(t, d.now())
-	d.state.Unlock()
-	t.comparison = query.run().comparison
-	d.state.Lock()
+	d.state.unlocked(func() { t.comparison = query.run().comparison })
 	switch _, far := t.threshold(); {
 	case len(t.Similars) > 0 && (!far || len(n.Vector) == 0):
 		return nil

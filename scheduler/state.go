@@ -196,3 +196,18 @@ func (s *state) storedHeader(r storage.Reader, id api.TaskID) (*commands.Header,
 	_, _, h, err := commands.DecodeHeader(row)
 	return &h, err
 }
+
+// locked calls f with the lock. Unlike a plain Unlock, it also releases the lock if f panics.
+func (s *state) locked(f func()) {
+	s.Lock()
+	defer s.Unlock()
+	f()
+}
+
+// unlocked releases the caller's lock during f. It takes the lock again also if f panics, because
+// the caller's deferred Unlock would otherwise end the process.
+func (s *state) unlocked(f func()) {
+	s.Unlock()
+	defer s.Lock()
+	f()
+}

@@ -80,19 +80,20 @@ func (s *sweeper) purge(ctx context.Context, p *commands.Purge, atLeast int) err
 }
 
 func (s *sweeper) sweepTasks(ctx context.Context) error {
-	s.state.Lock()
-	f, _ := s.state.search(&api.TaskScroll{}, s.now()) // cannot fail without a queue
-	lists := f.lists()
-	if since := f.now - s.state.restoredAt; s.state.restoredAt != 0 && since >= 0 && since < restoreHoldMillis {
-		lists = nil
-	}
-	for _, t := range s.state.volatile.done {
-		if s.state.expired(t, f.now) {
-			s.state.volatile.forget(t)
+	var lists []stored
+	s.state.locked(func() {
+		f, _ := s.state.search(&api.TaskScroll{}, s.now()) // cannot fail without a queue
+		lists = f.lists()
+		if since := f.now - s.state.restoredAt; s.state.restoredAt != 0 && since >= 0 && since < restoreHoldMillis {
+			lists = nil
 		}
-	}
-	s.state.publishFootprint()
-	s.state.Unlock()
+		for _, t := range s.state.volatile.done {
+			if s.state.expired(t, f.now) {
+				s.state.volatile.forget(t)
+			}
+		}
+		s.state.publishFootprint()
+	})
 	var p commands.Purge
 	for _, l := range lists {
 		err := l.Scan(s.state.store.Reader, taskindex.SubmittedBy(l.ExpiredBy), func(e taskindex.Entry) (bool, error) {
@@ -118,9 +119,8 @@ func (s *sweeper) sweepKeys(ctx context.Context, now int64) error {
 		if err != nil {
 			return false, err
 		}
-		s.state.Lock()
-		expired := s.state.keyExpired(key, e, now)
-		s.state.Unlock()
+		expired := false
+		s.state.locked(func() { expired = s.state.keyExpired(key, e, now) })
 		if expired {
 			p.Keys = append(p.Keys, append([]byte(nil), key...))
 		}
@@ -137,19 +137,19 @@ func (s *sweeper) sweepKeys(ctx context.Context, now int64) error {
 func (s *sweeper) sweepAgents(ctx context.Context, now int64) error {
 	var p commands.Purge
 	busyAt := map[*agent]int64{}
-	s.state.Lock()
-	for _, a := range s.state.agents {
-		if len(a.held) > 0 {
-			busyAt[a] = now
-		} else if at, ok := s.busyAt[a]; ok {
-			busyAt[a] = min(at, now) // the time may have gone back
+	s.state.locked(func() {
+		for _, a := range s.state.agents {
+			if len(a.held) > 0 {
+				busyAt[a] = now
+			} else if at, ok := s.busyAt[a]; ok {
+				busyAt[a] = min(at, now) // the time may have gone back
+			}
+			since := now - agentKept.Milliseconds()
+			if busyAt[a] < since && a.status(since) == api.AgentOffline && len(p.Agents) < sweepBatch {
+				p.Agents = append(p.Agents, a.id)
+			}
 		}
-		since := now - agentKept.Milliseconds()
-		if busyAt[a] < since && a.status(since) == api.AgentOffline && len(p.Agents) < sweepBatch {
-			p.Agents = append(p.Agents, a.id)
-		}
-	}
-	s.state.Unlock()
+	})
 	s.busyAt = busyAt
 	return s.purge(ctx, &p, 1)
 }
@@ -157,13 +157,13 @@ func (s *sweeper) sweepAgents(ctx context.Context, now int64) error {
 // completeIndexes indexes the tasks that a queue had before it got its index_fields.
 func (s *sweeper) completeIndexes(ctx context.Context) error {
 	var names []string
-	s.state.Lock()
-	for _, q := range s.state.queues {
-		if q.indexing() {
-			names = append(names, q.name)
+	s.state.locked(func() {
+		for _, q := range s.state.queues {
+			if q.indexing() {
+				names = append(names, q.name)
+			}
 		}
-	}
-	s.state.Unlock()
+	})
 	for len(names) > 0 {
 		more, err := s.propose(ctx, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: names[0]}))
 		if err != nil {

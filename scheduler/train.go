@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/examples"
 )
@@ -146,7 +147,7 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 	if tr.running == nil && (urgent || now >= ts.restAt) {
 		tr.running = &trainingRun{source: wanted, done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
 		job := &trainingJob{trainingRun: tr.running, queue: q, scope: scope, training: tr, of: of, inputs: d.inputsOf(q, scope, tr)}
-		d.background.Go(func() { d.runTraining(job) })
+		d.background.Go(func() { service.Do(d.logger, func() { d.runTraining(job) }) })
 	}
 	if !urgent {
 		return nil
@@ -185,20 +186,25 @@ func (d *dispatcher) runTraining(job *trainingJob) {
 	defer func() { <-d.trainer }()
 
 	began := time.Now()
-	model, err := d.equalModel(job), error(nil)
-	if model == nil {
-		model, err = job.of.Train(d.stop, job.inputs)
-	}
+	var model *affinity.Model
+	err := service.Try(d.logger, func() (err error) {
+		if model = d.equalModel(job); model == nil {
+			model, err = job.of.Train(d.stop, job.inputs)
+		}
+		return err
+	})
 
 	d.state.Lock()
 	defer d.state.Unlock()
+	defer func() {
+		close(job.done)
+		job.training.running = nil
+	}()
 	d.trained(job, model, err)
 
 	if !d.closed {
 		job.queue.trainings.restAt = d.now() + trainPause*time.Since(began).Milliseconds()
 	}
-	close(job.done)
-	job.training.running = nil
 }
 
 // equalModel returns the classifier of another scope with the same trades and no examples, or nil.

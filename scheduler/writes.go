@@ -7,6 +7,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -64,7 +65,11 @@ func (s *Scheduler) proposeHolding(ctx context.Context, command []byte, release 
 	known := make(chan outcome, 1)
 	s.background.Go(func() {
 		defer release()
-		value, err := s.propose(context.WithoutCancel(ctx), command)
+		var value any
+		err := service.Try(s.o.Logger, func() (err error) {
+			value, err = s.propose(context.WithoutCancel(ctx), command)
+			return err
+		})
 		known <- outcome{value, err}
 	})
 	select {

@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // This file sends the events of tasks, and their streams, as server-sent events.
@@ -224,14 +225,15 @@ func (a *eventsAPI) newEventStream(r *request, f feed, after uint64, release fun
 		e.cancel()
 	})
 	e.sending.Go(func() {
-		e.ended <- f(e.ctx, after, func(event sentEvent) error {
+		send := func(event sentEvent) error {
 			select {
 			case e.events <- event:
 				return nil
 			case <-e.ctx.Done():
 				return e.ctx.Err()
 			}
-		})
+		}
+		e.ended <- service.Try(e.log, func() error { return f(e.ctx, after, send) })
 	})
 	e.pending = append(e.pending, ": these are the events\n\n"...) // makes fasthttp send the header
 	return e

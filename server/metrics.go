@@ -14,6 +14,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/internal/monitor"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Reasons for refusing requests, the values of the label "reason" of rejected_total.
@@ -73,13 +74,17 @@ func newMetrics(o *Options, waiting *atomic.Int64) *metrics {
 		Name: "vectord_http_memory_bytes",
 		Help: "Memory reserved for the bodies of requests and for large responses.",
 	}, func() float64 { return float64(o.Memory.Used()) })
+	panics := prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "vectord_panics_total",
+		Help: "Panics that have ended a request or background work, but not the process.",
+	}, func() float64 { return float64(service.Panics()) })
 	info := prometheus.NewGauge(prometheus.GaugeOpts{
 		Name:        "vectord_build_info",
 		Help:        "Always 1; the labels say what is running.",
 		ConstLabels: prometheus.Labels{"version": o.Version, "commit": o.Commit, "go_version": runtime.Version()},
 	})
 	info.Set(1)
-	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.inFlight, m.dropped, waits, reserved, info)
+	m.registry.MustRegister(m.requests, m.duration, m.rejected, m.inFlight, m.dropped, waits, reserved, panics, info)
 	for _, reason := range []string{reasonUnauthenticated, reasonForbidden, reasonTooLarge, reasonOverloaded, reasonMalformed} {
 		m.rejected.WithLabelValues(reason)
 	}

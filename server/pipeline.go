@@ -2,15 +2,14 @@ package server
 
 import (
 	"bytes"
-	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"time"
 
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // This file has the steps that every request passes. The package comment lists them.
@@ -53,7 +52,7 @@ func (s *Server) serveRoute(m *routeMetrics, ctx *fasthttp.RequestCtx) {
 	r.position = s.position
 	var end func(status int)
 	r.ctx, end = traced(s.options.Tracer, rt, &ctx.Request.Header)
-	if err := s.admitAndRun(r); err != nil {
+	if err := service.Try(s.log, func() error { return s.admitAndRun(r) }); err != nil {
 		s.writeError(r, err)
 	} else {
 		r.finish()
@@ -69,16 +68,8 @@ func (s *Server) serveRoute(m *routeMetrics, ctx *fasthttp.RequestCtx) {
 	}
 }
 
-// admitAndRun admits the request, gives it its context, and runs it. If the handler panics, the
-// client gets a 500 response and keeps its connection. Other requests are not affected.
+// admitAndRun admits the request, gives it its context, and runs it.
 func (s *Server) admitAndRun(r *request) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			s.log.Error("panic in a handler", "method", r.route.method, "route", r.route.path, "panic", p,
-				"stack", string(debug.Stack()))
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
 	if err := s.admit(r); err != nil {
 		return err
 	}

@@ -43,6 +43,7 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/monitor"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/server/internal/console"
@@ -280,7 +281,7 @@ func (s *Server) serve(ln net.Listener) error {
 	if !s.addListener(ln) {
 		return ln.Close()
 	}
-	s.measuring.Do(func() { s.readers.Go(func() { s.history.Run(s.serving) }) })
+	s.measuring.Do(func() { s.readers.Go(func() { service.Keep(s.serving, s.log, s.history.Run) }) })
 	if err := s.http.Serve(ln); err != nil {
 		return fmt.Errorf("serve HTTP on %s: %w", ln.Addr(), err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/rest"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -73,7 +74,8 @@ func (a *snapshotsAPI) long(r *request, what string, work func(ctx context.Conte
 	log := a.log.With("collection", r.collection)
 	go func() {
 		defer cancel()
-		if _, err := work(ctx); err != nil {
+		err := service.Try(log, func() error { _, err := work(ctx); return err })
+		if err != nil {
 			log.Error("could not "+what, "error", err)
 		}
 	}()

@@ -148,6 +148,7 @@ func (c *serveCmd) Run(s *session) error {
 		s = &stopping
 	}
 	logger := c.logger(s.Stderr)
+	slog.SetDefault(logger)                          // for the panics of code that has no logger
 	if err := node.CheckAge(c.DataDir); err != nil { // before own and keepPrivate change the directory
 		return err
 	}

@@ -6,12 +6,12 @@ import (
 	"math"
 	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/zeebo/xxh3"
 
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/yield"
 )
 
@@ -41,7 +41,7 @@ type Batch struct {
 // Goroutines returns a function for Batch.Run that uses n goroutines, at least one.
 func Goroutines(n int) func(work func()) {
 	return func(work func()) {
-		var wg sync.WaitGroup
+		var wg service.WaitGroup
 		for range max(n, 1) {
 			wg.Go(work)
 		}

@@ -77,6 +77,19 @@ func (g *Graph) guard(f func() error) (err error) {
 	return g.Err()
 }
 
+// guardChange is guard for an f that changes links. If f panics, the graph counts as damaged.
+func (g *Graph) guardChange(f func() error) error {
+	ended := false
+	defer func() {
+		if !ended {
+			_ = g.damaged("a panic has interrupted a change") // later calls return it
+		}
+	}()
+	err := g.guard(f)
+	ended = true
+	return err
+}
+
 // A node's checksum has sketchSumMask for its sketch, and the other bits for its code. So a search
 // can verify a code without reading the sketch from the disk.
 const sketchSumMask = 0xff

@@ -41,7 +41,7 @@ func (g *Graph) claim(s *searcher, slot uint32, v []float32, next func()) error 
 		return err
 	}
 	defer g.writers.RUnlock()
-	return g.guard(func() error {
+	return g.guardChange(func() error {
 		level := g.level(slot)
 		if err := g.takeTower(a, slot, level); err != nil {
 			return err

@@ -166,7 +166,7 @@ func (g *Graph) write(s *searcher, f func()) error {
 	}
 	s.begin(g)
 	defer s.end()
-	return g.guard(func() error {
+	return g.guardChange(func() error {
 		f()
 		return nil
 	})

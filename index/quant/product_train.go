@@ -4,12 +4,12 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
-	"sync"
 	"sync/atomic"
 
 	"github.com/viterin/vek/vek32"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -48,7 +48,7 @@ func TrainProduct(d api.Distance, dim int, sample [][]float32, compression int) 
 		vek32.Maximum_Inplace(p.high, v)
 	}
 	var next atomic.Int64
-	var workers sync.WaitGroup
+	var workers service.WaitGroup
 	for range min(runtime.GOMAXPROCS(0), p.pieces()) {
 		workers.Go(func() {
 			k := newKMeans(len(sample), p.width)

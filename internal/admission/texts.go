@@ -2,10 +2,10 @@ package admission
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/tracing"
 	"github.com/vectord/vectord/internal/yield"
 )
@@ -120,11 +120,11 @@ type textJob struct {
 	deadline time.Time // zero: none
 	behind   bool      // it has arrived behind other jobs of its tenant
 
-	next    int            // the first pass that has not begun
-	left    int            // tokens of that pass and the later ones
-	began   time.Time      // when its first pass began
-	passes  sync.WaitGroup // that run
-	drained chan error     // receives nil when the last pass has begun, or a refusal
+	next    int               // the first pass that has not begun
+	left    int               // tokens of that pass and the later ones
+	began   time.Time         // when its first pass began
+	passes  service.WaitGroup // that run
+	drained chan error        // receives nil when the last pass has begun, or a refusal
 }
 
 // Embed runs all passes of a job, unless ctx ends before. When it returns, no pass runs any more.
@@ -313,7 +313,8 @@ func (l *textLane) drain(j *textJob, refusal error) {
 func (g *Gate) run(j *textJob, pass int, step func()) {
 	defer j.passes.Done()
 	began := time.Now()
-	done := j.Run(pass, step)
+	done := false
+	j.passes.Do(func() { done = j.Run(pass, step) }) // a panic continues in Embed
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.texts.lanes[j.lane].running--

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/internal/auth/token"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A key lasts as long as the process. A token can end while a request waits or a stream is open,
@@ -82,7 +83,11 @@ type watch struct {
 }
 
 func (w *watch) look() {
-	lasts, err := w.valid.check(false)
+	var lasts time.Duration
+	err := service.Try(nil, func() (err error) {
+		lasts, err = w.valid.check(false)
+		return err
+	})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {

@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Limits of an overview. Pages in browsers ask for it again and again, so it must stay cheap.
@@ -120,7 +121,11 @@ func (s *Source) collections(ctx context.Context, names []string) []Collection {
 				if i >= len(names) {
 					return
 				}
-				info, err := s.Engine.CollectionInfo(names[i])
+				var info api.CollectionInfo
+				err := service.Try(nil, func() (err error) {
+					info, err = s.Engine.CollectionInfo(names[i])
+					return err
+				})
 				a := result{i, collectionOf(names[i], &info, models), api.KindOf(err) == api.KindNotFound}
 				if err != nil {
 					a.state.Status, a.state.Problem = StatusUnknown, problemOf(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/effect"
+	"github.com/vectord/vectord/internal/service"
 )
 
 type timeoutKey struct{}
@@ -237,7 +238,7 @@ func Hold(ctx context.Context, release func(), commit func(ctx context.Context) 
 		defer release()
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), holdMax)
 		defer cancel()
-		outcome <- commit(ctx)
+		outcome <- service.Try(nil, func() error { return commit(ctx) })
 	}()
 	select {
 	case err := <-outcome:

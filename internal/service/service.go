@@ -1,9 +1,10 @@
 // Package service runs background work: services that start and stop together, the work of a
-// leader, and the waits of their loops.
+// leader, the waits of their loops, and the limits of a panic.
 package service
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 )
 
@@ -14,12 +15,13 @@ type Func = func(ctx context.Context)
 type Group struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
+	logger  *slog.Logger
 	running sync.WaitGroup
 }
 
 // NewGroup returns a group without services. They will end with parent at the latest.
-func NewGroup(parent context.Context) *Group {
-	g := &Group{}
+func NewGroup(parent context.Context, logger *slog.Logger) *Group {
+	g := &Group{logger: logger}
 	g.ctx, g.cancel = context.WithCancel(parent)
 	return g
 }
@@ -27,10 +29,10 @@ func NewGroup(parent context.Context) *Group {
 // Context returns the context of the services.
 func (g *Group) Context() context.Context { return g.ctx }
 
-// Go starts services, each in its own goroutine. It must not be called during Stop.
+// Go starts services, each in its own goroutine, as Keep does. It must not be called during Stop.
 func (g *Group) Go(services ...Func) {
 	for _, run := range services {
-		g.running.Go(func() { run(g.ctx) })
+		g.running.Go(func() { Keep(g.ctx, g.logger, run) })
 	}
 }
 
@@ -75,11 +77,11 @@ func (l *Leader) End() {
 
 // Run starts the services once in each term, but not before they have returned from the previous
 // term. It returns when ctx has ended and the services have returned.
-func (l *Leader) Run(ctx context.Context, services ...Func) {
+func (l *Leader) Run(ctx context.Context, logger *slog.Logger, services ...Func) {
 	for ctx.Err() == nil {
 		term, next := l.terms()
 		if term != nil && term.Err() == nil {
-			g := NewGroup(term)
+			g := NewGroup(term, logger)
 			g.Go(services...)
 			select {
 			case <-term.Done():

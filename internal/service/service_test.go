@@ -23,9 +23,9 @@ func TestLeader(t *testing.T) {
 			events = nil
 		}
 		release := make(chan struct{})
-		g := NewGroup(t.Context())
+		g := NewGroup(t.Context(), nil)
 		g.Go(func(ctx context.Context) {
-			l.Run(ctx, func(term context.Context) {
+			l.Run(ctx, nil, func(term context.Context) {
 				events = append(events, "begin")
 				<-term.Done()
 				<-release

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/models/embedding/bert"
 	"github.com/vectord/vectord/models/embedding/minilm"
 )
@@ -124,7 +125,7 @@ func (l *lazyModel) load() (model *bert.Model, fetching <-chan struct{}, err err
 }
 
 func (l *lazyModel) runFetch() {
-	err := l.fetch()
+	err := service.Try(nil, l.fetch)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(l.fetching)

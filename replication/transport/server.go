@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -308,13 +308,16 @@ func (c *serverConn) runHandler(in *incoming) (kind byte, body []byte) {
 	defer func() { <-in.method.permits }()
 	c.t.metrics.running.Inc()
 	defer c.t.metrics.running.Dec()
-	defer func() {
-		if p := recover(); p != nil {
-			c.t.o.Logger.Error("panic in the handler of a call", "panic", p, "stack", string(debug.Stack()))
-			kind, body = frameLost, appendError(nil, fmt.Errorf("panic: %v", p))
-		}
-	}()
-	reply, err := in.method.handler(in.ctx, c.from, in.body)
+
+	var reply []byte
+	var err error
+	panicked := service.Try(c.t.o.Logger, func() error {
+		reply, err = in.method.handler(in.ctx, c.from, in.body)
+		return nil
+	})
+	if panicked != nil {
+		return frameLost, appendError(nil, panicked)
+	}
 	ended := in.ctx.Err() != nil && (errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded))
 	switch {
 	case ended:

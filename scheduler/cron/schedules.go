@@ -379,7 +379,7 @@ func (m *Manager) checkAll(ctx context.Context) {
 		}
 		permits <- struct{}{}
 		checks.Go(func() {
-			m.check(ctx, s)
+			service.Do(m.log, func() { m.check(ctx, s) })
 			<-permits
 		})
 	}

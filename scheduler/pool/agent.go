@@ -108,6 +108,18 @@ func (a *agent) retireFor(reason string) {
 // live starts the process, runs tasks on it until it ends, and removes the agent.
 func (a *agent) live() {
 	defer a.pool.leave(a)
+	err := service.Try(a.logger, func() error { a.serve(); return nil })
+	if err == nil {
+		return
+	}
+
+	if a.process != nil {
+		a.process.kill(deathPanic)
+	}
+	a.pool.died(a, deathPanic, err, true)
+}
+
+func (a *agent) serve() {
 	if reason, err := a.start(); err != nil {
 		if a.pool.ctx.Err() != nil {
 			a.removed()
@@ -167,7 +179,7 @@ func (a *agent) start() (reason string, err error) {
 	if a.process, err = s.startProcess(d, a.id); err != nil {
 		return deathStart, err
 	}
-	a.conn = newConn(a.process, a.hear)
+	a.conn = newConn(a.process, a.hear, a.logger)
 	ctx, cancel := context.WithTimeout(a.pool.ctx, d.startTimeout())
 	defer cancel()
 	hello, err := a.protocol.greet(ctx, a.conn, a.id)
@@ -204,7 +216,7 @@ func (a *agent) stateless() bool {
 		if err != nil {
 			return // starting the agent's own process will fail too, and report the error
 		}
-		c := newConn(p, func(string, json.RawMessage) {})
+		c := newConn(p, func(string, json.RawMessage) {}, a.logger)
 		ctx, cancel := context.WithTimeout(a.pool.ctx, g.definition.startTimeout())
 		defer cancel()
 		g.stateless = speaksStateless(ctx, c)
@@ -263,10 +275,11 @@ func (a *agent) work() {
 		}
 		stop()
 	}()
-	beating := make(chan struct{})
+	beating, stopBeating := context.WithCancel(context.Background())
+	defer stopBeating()
 	var beats, runs sync.WaitGroup
-	beats.Go(func() { a.beat(beating) })
-	a.lease(polling, &runs)
+	beats.Go(func() { service.Keep(beating, a.logger, func(ctx context.Context) { a.beat(ctx.Done()) }) })
+	service.Keep(polling, a.logger, func(ctx context.Context) { a.lease(ctx, &runs) })
 
 	finished := make(chan struct{})
 	go func() { runs.Wait(); close(finished) }()
@@ -288,7 +301,7 @@ func (a *agent) work() {
 	}
 	<-a.conn.gone
 	<-finished
-	close(beating)
+	stopBeating()
 	beats.Wait()
 }
 
@@ -315,7 +328,7 @@ func (a *agent) lease(polling context.Context, runs *sync.WaitGroup) {
 			a.runs[t.ID] = r
 			a.mu.Unlock()
 			runs.Go(func() {
-				a.run(r, leased)
+				service.Do(a.logger, func() { a.run(r, leased) }) // after a panic, the lease expires
 				a.mu.Lock()
 				if a.runs[r.task.ID] == r { // else this agent lost the lease and then leased the same task again
 					delete(a.runs, r.task.ID)

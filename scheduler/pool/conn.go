@@ -8,11 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -85,9 +87,14 @@ type conn struct {
 
 // newConn starts a goroutine that reads stdout. When the process ends, the goroutine closes stdout
 // and ends too.
-func newConn(p *process, notify func(string, json.RawMessage)) *conn {
+func newConn(p *process, notify func(string, json.RawMessage), logger *slog.Logger) *conn {
 	c := &conn{process: p, notify: notify, gone: make(chan struct{}), timeout: writeTimeout, calls: map[int64]chan reply{}}
-	go c.read()
+	go func() {
+		if !service.Do(logger, c.read) {
+			p.kill(deathPanic)
+		}
+		c.end()
+	}()
 	return c
 }
 
@@ -191,6 +198,10 @@ func (c *conn) read() {
 			break
 		}
 	}
+}
+
+// end waits for the end of the process, and fails the open calls.
+func (c *conn) end() {
 	// A process that has closed its stdout is of no use any more.
 	if !c.process.endsWithin(silentWithin, nil) {
 		c.process.kill(deathOutput)

@@ -15,6 +15,7 @@ const (
 	deathOutput   = "output" // it wrote too long a line or too many lines that are no messages, or closed its stdout
 	deathStuck    = "stuck"  // it did not read its stdin
 	deathHung     = "hung"   // it did not answer a ping
+	deathPanic    = "panic"  // the server's code for it has panicked
 	deathCancel   = "cancel" // it did not stop a cancelled task
 )
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // pool keeps as many agents running as its definition asks for.
@@ -110,18 +111,9 @@ func (p *pool) supervise() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for p.ctx.Err() == nil {
-		p.mu.Lock()
-		steps := plan(p.view(time.Now()))
-		for _, number := range steps.retire {
-			p.agents[number].retireFor(steps.reasons[number])
-		}
-		for range steps.start {
-			a := newAgent(p, p.freeNumber())
-			p.agents[a.number], p.lastStart = a, time.Now()
-			living.Go(a.live)
-		}
-		p.mu.Unlock()
-		timer.Reset(steps.wake)
+		wake := service.PanicBackoff.First
+		service.Do(p.supervisor.options.Logger, func() { wake = p.step(&living) })
+		timer.Reset(wake)
 		select {
 		case <-p.wake:
 		case <-timer.C:
@@ -130,6 +122,22 @@ func (p *pool) supervise() {
 	}
 	living.Wait()
 	close(p.done)
+}
+
+// step starts and retires agents once, and returns the time until the next step.
+func (p *pool) step(living *sync.WaitGroup) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	steps := plan(p.view(time.Now()))
+	for _, number := range steps.retire {
+		p.agents[number].retireFor(steps.reasons[number])
+	}
+	for range steps.start {
+		a := newAgent(p, p.freeNumber())
+		p.agents[a.number], p.lastStart = a, time.Now()
+		living.Go(a.live)
+	}
+	return steps.wake
 }
 
 // freeNumber returns the least number that no agent has. The caller holds mu.

@@ -29,6 +29,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Store keeps documents on all nodes. package scheduler implements it.
@@ -353,7 +354,7 @@ func (m *Manager) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for ctx.Err() == nil {
 		for _, w := range m.renew() {
-			running.Go(func() { w.run(ctx) })
+			running.Go(func() { service.Do(m.o.Logger, func() { w.run(ctx) }) })
 		}
 		select {
 		case <-m.changed:

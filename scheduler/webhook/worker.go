@@ -116,7 +116,8 @@ func (w *worker) run(ctx context.Context) {
 	defer sends.Wait()
 	defer cancel()
 	for {
-		wait := w.step(ctx, &sends)
+		wait := service.PanicBackoff.First
+		service.Do(w.manager.o.Logger, func() { wait = w.step(ctx, &sends) })
 		timer := time.NewTimer(wait)
 		select {
 		case <-timer.C:
@@ -169,7 +170,7 @@ func (w *worker) step(ctx context.Context, sends *sync.WaitGroup) (wait time.Dur
 			break
 		}
 		sends.Go(func() {
-			w.send(ctx, m)
+			service.Do(w.manager.o.Logger, func() { w.send(ctx, m) })
 			w.wakeUp()
 		})
 	}
@@ -291,7 +292,7 @@ var errGone = errors.New("the task was deleted or queued again")
 // send makes one attempt to deliver a message.
 func (w *worker) send(ctx context.Context, m *message) {
 	began := time.Now()
-	err := w.attempt(ctx, m)
+	err := service.Try(w.manager.o.Logger, func() error { return w.attempt(ctx, m) })
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.sending--

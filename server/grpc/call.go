@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"runtime/debug"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -26,6 +25,7 @@ import (
 	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // method is one method of a service. The function handle calls the function receive exactly once,
@@ -85,7 +85,7 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 		defer s.metrics.inFlight.Dec()
 		c := &call{server: s, start: start}
 		ctx, effects := effect.Track(stream.Context())
-		err := effects.Judge(s.admitAndRun(ctx, m, c, stream))
+		err := effects.Judge(service.Try(s.log, func() error { return s.admitAndRun(ctx, m, c, stream) }))
 		response := statusOf(err)
 		if err != nil {
 			_, isDenial := errors.AsType[*auth.Denial](err)
@@ -118,15 +118,8 @@ func (s *Server) handlerOf(m *method) grpc.StreamHandler {
 const responseFactor = 3
 
 // admitAndRun makes the checks that come before the message is received, in their fixed order, and
-// then calls the method. If the method panics, the client gets the code Internal. Other calls are
-// not affected.
+// then calls the method.
 func (s *Server) admitAndRun(ctx context.Context, m *method, c *call, stream grpc.ServerStream) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			s.log.Error("panic in a method", "method", m.label, "panic", p, "stack", string(debug.Stack()))
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
 	if m.rule.needs != auth.Open { // health checks get a response even if the server is full
 		defer s.calls.Add(-1)
 		if s.calls.Add(1) > int64(s.options.MaxConcurrentCalls) {

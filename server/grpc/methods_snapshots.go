@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // snapshots implements qdrant.SnapshotsServer. For the engine, a snapshot of the whole node has an
@@ -34,7 +35,7 @@ func (s snapshots) run(ctx context.Context, wait *bool, what string, work func(c
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), longTimeout)
 		defer cancel()
-		if err := work(ctx); err != nil {
+		if err := service.Try(log, func() error { return work(ctx) }); err != nil {
 			log.Error("could not "+what, "error", err)
 		}
 	}()

@@ -17,10 +17,8 @@ package mcpserver
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"net/http"
-	"runtime/debug"
 	"time"
 
 	"github.com/modelcontextprotocol/go-sdk/jsonrpc"
@@ -29,6 +27,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/memory"
 )
 
@@ -88,7 +87,7 @@ func newServer(e Engine, o Options, withTasks bool) *Server {
 	}
 	s.sdk = sdk.NewServer(&sdk.Implementation{Name: "vectord", Title: "vectord", Version: o.Version},
 		&sdk.ServerOptions{Capabilities: capabilities, SetCacheable: setCacheable})
-	s.sdk.AddReceivingMiddleware(s.receive)
+	s.sdk.AddReceivingMiddleware(s.survive, s.receive)
 	s.addResources(withTasks)
 	s.adding = ToolsMemory
 	s.addAssistantTools()
@@ -180,17 +179,26 @@ const responseWithin = 500 * time.Millisecond
 var notOffered = map[string]bool{"prompts/list": true, "prompts/get": true, "completion/complete": true,
 	"logging/setLevel": true, "resources/subscribe": true, "resources/unsubscribe": true}
 
+// survive is the outermost middleware. The SDK runs handlers in its own goroutines, where a panic would
+// end the process.
+func (s *Server) survive(next sdk.MethodHandler) sdk.MethodHandler {
+	return func(ctx context.Context, method string, req sdk.Request) (res sdk.Result, err error) {
+		panicked := service.Try(s.log, func() error {
+			res, err = next(ctx, method, req)
+			return nil
+		})
+		if panicked != nil {
+			return nil, s.protocolError(method, panicked)
+		}
+		return res, err
+	}
+}
+
 // receive is the middleware for all requests. The SDK gives handlers a context with the values of
 // the request's context, but without its cancellation and deadline. This middleware adds both
 // again.
 func (s *Server) receive(next sdk.MethodHandler) sdk.MethodHandler {
 	return func(ctx context.Context, method string, req sdk.Request) (res sdk.Result, err error) {
-		defer func() { // the SDK runs handlers in its own goroutines, where a panic would end the process
-			if p := recover(); p != nil {
-				s.log.Error("panic in a handler", "mcp", method, "panic", p, "stack", string(debug.Stack()))
-				res, err = nil, s.protocolError(method, fmt.Errorf("panic: %v", p))
-			}
-		}()
 		v := *visitOf(ctx)
 		v.declaresTasks = declaresTasks(req.GetParams())
 		ctx, cancel := context.WithCancel(v.in(ctx))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // agents tracks which agents lease tasks over which connections. When an agent's last connection
@@ -91,7 +92,7 @@ func (a *agents) end(m member, b *binding) {
 	a.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), endLeasesTimeout)
 	defer cancel()
-	err := m.tasks.EndLeases(ctx, m.id, api.ErrorAgentDied)
+	err := service.Try(a.log, func() error { return m.tasks.EndLeases(ctx, m.id, api.ErrorAgentDied) })
 	a.mu.Lock()
 	delete(a.bound, m)
 	close(b.ended)

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net"
 	"os"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -22,6 +21,7 @@ import (
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -113,7 +113,7 @@ func (c *conn) serve() {
 		defer close(written)
 		c.write()
 	}()
-	err := c.read()
+	err := service.Try(c.server.log, c.read)
 	if !c.draining.Load() {
 		c.leave()
 	}
@@ -498,8 +498,11 @@ func guarded[T any](ctx context.Context, c *conn, f *frame,
 	handle func(ctx context.Context) (T, error)) (response T, err error) {
 	ctx, cancel := context.WithDeadline(ctx, f.arrived.Add(c.server.options.RequestTimeout))
 	defer cancel()
-	defer c.catch(f.Type, &err)
-	return handle(c.withBudget(reqctx.WithTenant(ctx, c.caller.Tenant("")), f))
+	err = service.Try(c.server.log, func() (err error) {
+		response, err = handle(c.withBudget(reqctx.WithTenant(ctx, c.caller.Tenant("")), f))
+		return err
+	})
+	return response, err
 }
 
 // responseFactor is how much memory a response takes, as a multiple of the size of its records. It
@@ -526,14 +529,6 @@ func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
 		}
 		return err
 	})
-}
-
-// catch converts a panic into an error. It must be deferred.
-func (c *conn) catch(t wire.FrameType, err *error) {
-	if p := recover(); p != nil {
-		c.server.log.Error("panic in a handler", "frame", t.String(), "panic", p, "stack", string(debug.Stack()))
-		*err = fmt.Errorf("panic: %v", p)
-	}
 }
 
 // authorize checks a permission of the client. It returns the name of the collection to use (see

@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -28,7 +29,11 @@ func (c *conn) startPoll(f *frame) {
 }
 
 func (c *conn) poll(f *frame) {
-	tasks, err := c.lease(f)
+	var tasks []api.Task
+	err := service.Try(c.server.log, func() (err error) {
+		tasks, err = c.lease(f)
+		return err
+	})
 	switch {
 	case len(tasks) == 0 && c.draining.Load() && c.ctx.Err() != nil:
 		// The poll was cut short. A response would say that there are no tasks. Without one, the client
@@ -48,7 +53,6 @@ func (c *conn) poll(f *frame) {
 // lease leases tasks to an agent. From then on, the agent's leases end if its connection is gone
 // for longer than Options.ReconnectGrace.
 func (c *conn) lease(f *frame) (tasks []api.Task, err error) {
-	defer c.catch(f.Type, &err)
 	r, err := c.readLease(f)
 	c.payBack(f)
 	if err != nil {

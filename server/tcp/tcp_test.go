@@ -547,6 +547,7 @@ func TestMalformed(t *testing.T) {
 
 func TestCutFrameChangesNothing(t *testing.T) {
 	within(t, tcpserver.Options{}, func(t *testing.T, p *pipes, scheduler *fake, _ *tcpserver.Server) {
+		scheduler.counts = true
 		frame, _ := wire.AppendFrame(nil, wire.FrameSubmitBatch, 0, 2, &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{}, {}}})
 		for n := 1; n <= len(frame); n++ {
 			r := p.connect(t)
@@ -555,7 +556,7 @@ func TestCutFrameChangesNothing(t *testing.T) {
 			r.Close()
 			synctest.Wait()
 			if submitted := scheduler.submitted.Load(); (submitted > 0) != (n == len(frame)) {
-				t.Fatalf("%d of %d bytes have submitted %d tasks", n, len(frame), submitted)
+				t.Errorf("%d of %d bytes have submitted %d tasks", n, len(frame), submitted)
 			}
 		}
 	})

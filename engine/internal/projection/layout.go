@@ -17,13 +17,13 @@ import (
 	"context"
 	"math"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/viterin/vek/vek32"
 
 	"github.com/vectord/vectord/internal/admission"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Position is a place in the plane. Both coordinates are from 0 to 1, and have the same scale.
@@ -100,11 +100,11 @@ func (w *work) each(n int, fn func(part, from, to int)) {
 			}
 		}
 	}
-	var workers sync.WaitGroup
+	var workers service.WaitGroup
 	for range min(runtime.GOMAXPROCS(0), parts) - 1 {
 		workers.Go(work)
 	}
-	work()
+	workers.Do(work)
 	workers.Wait()
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/vectord/vectord/api"
@@ -18,6 +17,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Map places points in a plane. The same points always get the same map.
@@ -164,7 +164,7 @@ func (s Shards) mapped(ctx context.Context, r *shard.Request, ids []api.PointID,
 			}
 		}
 	}
-	var readers sync.WaitGroup
+	var readers service.WaitGroup
 	for range min(runtime.GOMAXPROCS(0), len(batches)) {
 		readers.Go(read)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
@@ -17,6 +16,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -124,11 +124,11 @@ func Ask[T any](of Shards, ask func(shardIndex int, s Shard) (T, error)) ([]T, e
 		return nil, nil
 	}
 	results, errs := make([]T, of.Collection.Width()), make([]error, of.Collection.Width())
-	var wg sync.WaitGroup
+	var wg service.WaitGroup
 	for i := range results[1:] {
 		wg.Go(func() { results[i+1], errs[i+1] = ask(i+1, of.reader.shardAt(of.Collection, i+1)) })
 	}
-	results[0], errs[0] = ask(0, of.reader.shardAt(of.Collection, 0)) // here, because another goroutine costs time
+	wg.Do(func() { results[0], errs[0] = ask(0, of.reader.shardAt(of.Collection, 0)) }) // a goroutine costs time
 	wg.Wait()
 	return results, cmp.Or(errs...)
 }

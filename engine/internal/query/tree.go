@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/ranking"
@@ -14,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/payload"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // This file evaluates the tree of a query: the prefetches find points, and each query above them
@@ -141,7 +141,7 @@ const prefetchesAtOnce = 8
 func (s *Search) prefetched(ctx context.Context) ([][]api.Hit, error) {
 	lists := make([][]api.Hit, len(s.prefetch))
 	errs := make([]error, len(s.prefetch))
-	var wg sync.WaitGroup
+	var wg service.WaitGroup
 	turns := make(chan struct{}, prefetchesAtOnce)
 	for i, p := range s.prefetch {
 		turns <- struct{}{}

@@ -5,11 +5,11 @@ import (
 	"cmp"
 	"context"
 	crand "crypto/rand"
-	"sync"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -75,7 +75,7 @@ func NewID() (id [16]byte) {
 // each calls fn for all targets at the same time.
 func (c *Copier) each(fn func(i int) error) error {
 	errs := make([]error, len(c.to))
-	var wg sync.WaitGroup
+	var wg service.WaitGroup
 	for i := range c.to {
 		wg.Go(func() { errs[i] = fn(i) })
 	}

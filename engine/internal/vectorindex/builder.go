@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index/hnsw"
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/service"
 )
 
 const (
@@ -57,7 +58,8 @@ type builder struct {
 	codes  *codeStore
 	paging paging
 
-	// Only the goroutine uses these four fields.
+	// Only the goroutine uses these five fields.
+	panics      int       // since the last run that has succeeded
 	gatherBegan time.Time // when the waiting vectors began to wait for more; zero: they do not
 	gathered    bool      // vectors have waited for more during this run
 	toCopy      []uint32  // the slots that the next graph may still lack
@@ -119,7 +121,8 @@ func (b *builder) kick() {
 // run is the goroutine that kick starts.
 func (b *builder) run() {
 	b.failed.Store(nil)
-	if err := b.work(); err != nil {
+	err := service.Try(b.shared.Log, b.work)
+	if err != nil {
 		stopped := b.stop.Err() != nil
 		damaged := errors.Is(err, hnsw.ErrDamaged) // the next run drops the graph
 		if !stopped && !damaged {
@@ -127,6 +130,13 @@ func (b *builder) run() {
 			b.shared.Log.Error("background indexing stopped, searches scan the vectors outside the graph",
 				"of", b.set, "error", err)
 		}
+	}
+
+	if _, panicked := errors.AsType[*service.Panic](err); panicked { // otherwise each write would repeat it
+		b.panics++
+		_ = service.Sleep(b.stop, service.PanicBackoff.After(b.panics))
+	} else if err == nil {
+		b.panics = 0
 	}
 
 	if b.gathered { // a bulk load has ended

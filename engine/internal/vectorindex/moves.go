@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -173,14 +172,16 @@ func (b *builder) readWaiting(slots []uint32, use func(slot uint32, v []float32)
 	var v []float32
 	for _, slot := range slots {
 		var buffered bool
-		b.mu.Lock() // so that v is the slot's vector when the slot is marked
-		if v, buffered = b.buffer.Vector(slot, v[:0]); buffered {
-			b.markMoving(slot)
-		} else if b.cold.Contains(slot) {
-			b.markMoving(slot)
-			cold = append(cold, slot)
-		}
-		b.mu.Unlock()
+		func() {
+			b.mu.Lock() // so that v is the slot's vector when the slot is marked
+			defer b.mu.Unlock()
+			if v, buffered = b.buffer.Vector(slot, v[:0]); buffered {
+				b.markMoving(slot)
+			} else if b.cold.Contains(slot) {
+				b.markMoving(slot)
+				cold = append(cold, slot)
+			}
+		}()
 		if buffered {
 			if err := use(slot, v); err != nil {
 				return err
@@ -215,7 +216,7 @@ type Workers chan struct{}
 // run calls fn on as many goroutines as the channel has room for, at least one, and returns when
 // all have returned.
 func (w Workers) run(ctx context.Context, fn func()) {
-	var wg sync.WaitGroup
+	var wg service.WaitGroup
 	for i := range cap(w) {
 		if i == 0 {
 			select {

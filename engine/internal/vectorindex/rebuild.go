@@ -209,14 +209,16 @@ func (b *builder) copySome(g, next *hnsw.Graph) error {
 func (b *builder) copyNodes(g, next *hnsw.Graph, slots []uint32) error {
 	err := b.insert(next, slots, func(slots []uint32, use func(uint32, []float32) error) error {
 		var missing []uint32
-		b.mu.Lock()
-		for _, slot := range slots {
-			if g.Live(slot) && !next.Occupied(slot) {
-				missing = append(missing, slot)
-				b.markMoving(slot)
+		func() {
+			b.mu.Lock()
+			defer b.mu.Unlock()
+			for _, slot := range slots {
+				if g.Live(slot) && !next.Occupied(slot) {
+					missing = append(missing, slot)
+					b.markMoving(slot)
+				}
 			}
-		}
-		b.mu.Unlock()
+		}()
 		return b.vectors.Vectors(b.set, missing, use)
 	}, nil)
 	if err != nil && b.stop.Err() == nil {

@@ -56,7 +56,7 @@ func (m *Member) askClocks() {
 	var mu sync.Mutex // guards samples
 	var samples []clock.Sample
 	voters := 0
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for _, peer := range members {
 		if !peer.Voter {
 			continue

@@ -21,6 +21,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -201,7 +202,7 @@ func (m *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part
 	m.readCatalog()
 	failed = map[uint32]error{}
 	var mu sync.Mutex // guards copies and failed
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	turns := make(chan struct{}, copiesAtOnce)
 	for shard, p := range *m.entries.Load() {
 		mu.Lock()
@@ -212,6 +213,7 @@ func (m *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part
 		}
 		turns <- struct{}{}
 		asked.Go(func() {
+			defer func() { <-turns }()
 			c, err := shardClient{m, p.ShardPlacement}.copy(ctx, copyFiles)
 			mu.Lock()
 			defer mu.Unlock()
@@ -220,7 +222,6 @@ func (m *Manager) copyEach(ctx context.Context, copies map[uint32]raftgroup.Part
 			} else {
 				copies[shard] = c
 			}
-			<-turns
 		})
 	}
 	asked.Wait()
@@ -386,7 +387,8 @@ func (m *Manager) serveCopies() {
 		places <- struct{}{}
 		m.work.Go(func() {
 			defer func() { <-places }()
-			if err := errors.Join(m.sendCopy(conn), conn.Close()); err != nil && m.stop.Err() == nil {
+			send := func() error { return m.sendCopy(conn) }
+			if err := errors.Join(service.Try(m.o.Logger, send), conn.Close()); err != nil && m.stop.Err() == nil {
 				m.o.Logger.Warn("a copy of a shard was not sent completely", "err", err)
 			}
 		})

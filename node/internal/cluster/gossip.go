@@ -42,7 +42,7 @@ func (m *Member) openGossip(registerer prometheus.Registerer) error {
 	if err != nil {
 		return err
 	}
-	m.work.Go(m.publish)
+	m.keepRunning(m.publish)
 	return nil
 }
 

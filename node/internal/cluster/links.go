@@ -6,7 +6,6 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -189,7 +188,7 @@ func (m *Manager) stepDownIfIsolated() {
 			continue
 		}
 
-		var transfers sync.WaitGroup
+		var transfers service.WaitGroup
 		transfers.Go(func() { m.stepDown(m.cluster, links) })
 		for _, runner := range m.allRunners() {
 			if r := runner.replica(); r != nil {

@@ -226,9 +226,9 @@ func (m *Manager) Start(main *replica.Replica) (err error) {
 	if m.o.Metrics != nil {
 		m.o.Metrics.MustRegister(healthMetrics{m})
 	}
-	m.work.Go(m.watch)
-	m.work.Go(m.stepDownIfIsolated)
-	m.work.Go(m.catchUp)
+	m.keepRunning(m.watch)
+	m.keepRunning(m.stepDownIfIsolated)
+	m.keepRunning(m.catchUp)
 	m.work.Go(func() { main.WhileLeading(m.stop, m.heal, m.reshard, m.coordinator.SwitchModels) })
 	return nil
 }
@@ -331,6 +331,12 @@ func (m *Manager) placements() (now map[uint32]catalogEntry, changed <-chan stru
 		now[t.Shard] = catalogEntry{ShardPlacement: t.ShardPlacement, team: t.Name}
 	}
 	return now, changed, nil
+}
+
+// keepRunning starts a loop that ends with m.stop, and begins again after a panic. The loop must not
+// open replicas, because that applies their logs.
+func (m *Manager) keepRunning(loop func()) {
+	m.work.Go(func() { service.Keep(m.stop, m.o.Logger, func(context.Context) { loop() }) })
 }
 
 // keep starts this node's replica of a shard, unless it runs already.

@@ -19,6 +19,7 @@ import (
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/gossip"
 	"github.com/vectord/vectord/replication/logstore"
@@ -270,8 +271,8 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 	if err := m.shards.Start(r); err != nil {
 		return err
 	}
-	m.work.Go(m.watchLinks)
-	m.work.Go(m.followClocks)
+	m.keepRunning(m.watchLinks)
+	m.keepRunning(m.followClocks)
 	m.work.Go(m.join)
 	m.work.Go(m.settle)
 	m.work.Go(func() { r.WhileLeading(m.stop, m.raiseVersion, m.removeLeaving, m.removeAbsent) })
@@ -330,4 +331,9 @@ func (m *Member) Reshard(ctx context.Context, collection string, r api.Reshard) 
 // AbortResharding ends a change of the number of shards, which then stays as it is.
 func (m *Member) AbortResharding(ctx context.Context, collection string) error {
 	return m.coordinator.AbortResharding(ctx, collection)
+}
+
+// keepRunning starts a loop that ends with m.stop, and begins again after a panic.
+func (m *Member) keepRunning(loop func()) {
+	m.work.Go(func() { service.Keep(m.stop, m.logger, func(context.Context) { loop() }) })
 }

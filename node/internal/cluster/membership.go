@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/health"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -20,7 +20,7 @@ func (m *Member) Peers(ctx context.Context) ([]api.Peer, error) {
 		return nil, err
 	}
 	all := make([]api.Peer, len(members))
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for i, peer := range members {
 		asked.Go(func() {
 			if peer.ID == m.raftID {

@@ -2,13 +2,13 @@ package cluster
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // serialTime is how long the goroutine of a request may read shards one after the other, before
@@ -22,7 +22,7 @@ func (m *Manager) ReadAll(ctx context.Context, shards []api.ShardPlacement,
 	read func(ctx context.Context, place int, db engine.ShardClient) error) []error {
 	checks := m.check(ctx, shards)
 	reads := make([]shardRead, len(shards))
-	var others sync.WaitGroup
+	var others service.WaitGroup
 	var serial []*shardRead
 	var expected time.Duration
 	for i, p := range shards {

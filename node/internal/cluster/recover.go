@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -102,7 +102,7 @@ func (m *Manager) census(ctx context.Context, p catalogEntry) census {
 	defer cancel()
 	nodes := slices.Concat(p.Nodes, p.Former)
 	responses := make([]copyState, len(nodes))
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for i, node := range nodes {
 		asked.Go(func() {
 			reply, err := m.callNode(ctx, node, call{shard: p.Shard, method: copyStateNumber}.append(nil))

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -68,7 +67,7 @@ func (m *Member) recoverWithout(ctx context.Context, id uint64) {
 	if err != nil || h.Node(id) == nil || h.Node(id).State.Answers() || mayLeave(h, id) != nil {
 		return
 	}
-	var all sync.WaitGroup
+	var all service.WaitGroup
 	for _, g := range h.Distributed() {
 		if g.Stuck() && g.Copy(id) != nil {
 			all.Go(func() { _ = m.shards.Recover(ctx, g.Number, false) }) // otherwise it stays an obstacle

@@ -70,7 +70,8 @@ func (m *Manager) copyOut(ctx context.Context, work *sync.WaitGroup, c *copier, 
 			if change == nil {
 				return
 			}
-			if err := m.copyWhileLeading(ctx, c, from, change); last.Changed(err) {
+			err := service.Try(m.logger(from.shard), func() error { return m.copyWhileLeading(ctx, c, from, change) })
+			if last.Changed(err) {
 				m.logger(from.shard).Warn("a shard is not copied completely yet to those that will replace it", "err", err)
 			}
 			_ = service.Sleep(ctx, copyBackoff)
@@ -216,7 +217,7 @@ func (m *Manager) resharding(name string) (*engine.DistributedCollection, error)
 // followAll sends some shards of a collection their definitions. Shards that do not answer get them
 // later.
 func (m *Manager) followAll(ctx context.Context, c *engine.DistributedCollection, shards []api.ShardPlacement) {
-	var sent sync.WaitGroup
+	var sent service.WaitGroup
 	for _, p := range shards {
 		sent.Go(func() {
 			if err := (shardClient{m, p}).Follow(ctx, c.Definition(p.Shard)); err != nil {
@@ -240,7 +241,7 @@ func (m *Manager) copiesAre(ctx context.Context, c *engine.DistributedCollection
 	defer cancel()
 	shards := c.Replaced()
 	hold := make([]bool, len(shards))
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for i, p := range shards {
 		asked.Go(func() {
 			reply, err := shardClient{m, p}.fromLeader(ctx, call{shard: p.Shard, method: copiesNumber}.append(nil))

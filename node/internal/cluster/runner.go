@@ -16,6 +16,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
 )
@@ -387,7 +388,8 @@ func (m *Manager) finishRemoval(shard uint32) error {
 		return err
 	}
 	m.work.Go(func() { // on a full disk this may wait for long
-		if err := m.o.Logs.Reclaim(m.stop, groupOf(shard)); err != nil && m.stop.Err() == nil {
+		err := service.Try(m.o.Logger, func() error { return m.o.Logs.Reclaim(m.stop, groupOf(shard)) })
+		if err != nil && m.stop.Err() == nil {
 			m.o.Logger.Warn("the disk space of a removed replica's log is not free yet", "replica", shard, "err", err)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 )
@@ -272,7 +273,8 @@ func (m *Member) sendSnapshots(own engine.SnapshotFiles) {
 		m.work.Go(func() {
 			defer func() { <-permits }()
 			defer func() { _ = conn.Close() }() // the other node notices missing bytes
-			if err := sendSnapshot(own, conn); err != nil && m.stop.Err() == nil {
+			err := service.Try(m.logger, func() error { return sendSnapshot(own, conn) })
+			if err != nil && m.stop.Err() == nil {
 				m.logger.Warn("a snapshot was not sent completely to another node", "err", err)
 			}
 		})

@@ -70,7 +70,7 @@ func (m *Manager) Health(ctx context.Context) (*health.Cluster, error) {
 // collect adds the reports of the wanted members to a survey.
 func (m *Manager) collect(ctx context.Context, survey *health.Survey, wanted func(node uint64) bool) {
 	var mu sync.Mutex // guards survey.Reports
-	var asked sync.WaitGroup
+	var asked service.WaitGroup
 	for _, member := range survey.Members {
 		if !wanted(member.Node) {
 			continue

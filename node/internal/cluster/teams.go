@@ -137,7 +137,7 @@ func (m *Manager) serveEvents() {
 			return
 		}
 		m.work.Go(func() {
-			if err := m.o.ServeConn(conn); err != nil {
+			if err := service.Try(m.o.Logger, func() error { return m.o.ServeConn(conn) }); err != nil {
 				m.o.Logger.Debug("a stream of events for another node has ended", "err", err)
 			}
 		})

@@ -177,7 +177,7 @@ func (r *Replica) open(o *Options) (err error) {
 	if r.Scheduler != nil {
 		r.startTasks()
 	}
-	r.work.Go(r.reclaim)
+	r.work.Go(func() { service.Keep(r.stop, r.logger, func(context.Context) { r.reclaim() }) })
 	close(r.started) // even if the next call fails: Close waits for calls of the method lead, which wait for this channel
 	return r.export(metrics, o.LogMetrics)
 }
@@ -301,7 +301,7 @@ func (r *Replica) lead(leading bool) {
 // WhileLeading runs services in each term in which this node leads the replica's log, until ctx
 // ends; see service.Leader.Run.
 func (r *Replica) WhileLeading(ctx context.Context, services ...service.Func) {
-	r.leader.Run(ctx, services...)
+	r.leader.Run(ctx, r.logger, services...)
 }
 
 // export registers the metrics of the registry own with the registerer all. The method Close

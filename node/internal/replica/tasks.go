@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler"
 	"github.com/vectord/vectord/scheduler/cron"
 	"github.com/vectord/vectord/scheduler/webhook"
@@ -56,7 +57,7 @@ func (r *Replica) openTasks(o *Options) (err error) {
 
 func (r *Replica) startTasks() {
 	r.Scheduler.Start(tasksLog{r})
-	r.work.Go(func() { r.Schedules.WatchZones(r.stop) })
+	r.work.Go(func() { service.Keep(r.stop, r.logger, r.Schedules.WatchZones) })
 	r.work.Go(func() { r.Scheduler.WhileLeading(r.stop, r.Schedules.Run, r.Webhooks.Run) })
 }
 

@@ -289,7 +289,11 @@ func (x *Outbox) workOff(ctx context.Context, log uint32) {
 	}()
 	failing := false
 	for {
-		more, err := x.Deliver(ctx, log)
+		more := false
+		err := service.Try(x.o.Logger, func() (err error) {
+			more, err = x.Deliver(ctx, log)
+			return err
+		})
 		if ctx.Err() != nil || err == nil && !more {
 			return
 		}
