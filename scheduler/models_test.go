@@ -116,11 +116,12 @@ func TestNewModelPanics(t *testing.T) {
 			}
 			return embedOtherwise(ctx, texts, size, queries)
 		})
+		h.accepted("desk", api.NewTask{Text: "new bill"}) // shows the new model
 		if service.Do(h.s.o.Logger, h.refreshAll) {
 			t.Errorf("the model did not get %q", broken)
 		}
 		h.refreshAll()
-		h.expectTexts("bill", "old bill")
+		h.expectTexts("bill", "old bill", "new bill")
 		h.close()
 	}
 }

@@ -261,8 +261,7 @@ func TestBodies(t *testing.T) {
 		f(bytes.NewReader(compressed(t, encoding, padded(100))), encoding, 200, `{"count":3}`)
 	}
 	f(chunked(bytes.Repeat(gzipped(t, nil), 10_000)), "gzip", 413, "the body is larger than 100000 bytes, see --max-request-size")
-	f(chunked(bytes.Repeat(compressed(t, "zstd", nil), 20_000)), "zstd", 413,
-		"the body could not be read: unexpected EOF")
+	f(chunked(bytes.Repeat(compressed(t, "zstd", nil), 20_000)), "zstd", 413, "the body is larger than 100000 bytes")
 	f(strings.NewReader("{}{}{}{}{}{}"), "zstd", 400, "the body is not valid zstd")
 	f(strings.NewReader("{}{}{}{}{}{}"), "deflate", 400, "the body is not valid deflate")
 	f(strings.NewReader("{}{}{}{}{}{}"), "gzip", 400, "the body is not valid gzip")
