@@ -1,18 +1,19 @@
 # Everything that is done to this tree has a name here. `make` alone lists the names.
 #
-# Needed: Go (the version in go.mod), git, make, and a C compiler for the race detector (without one, tests run without
-# it and say so). The embedding model comes from huggingface.co.
-# The web console needs npm, and its tests Chromium. The client tests also need npm and Python 3.11, those of MCP npm and curl,
-# and that of Java a JDK and Maven.
-# The arm64 tests need qemu's user mode, and install it when
-# they are run by root where there is apt-get. Without these, they are skipped and say so. So are the peers of make
-# bench-peers that are not installed, and the images of make data where there is no Debian package of them.
+# docs/internals/development.md says what they need.
 
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
 GO    ?= go
+# cockroachdb/swiss, which Pebble needs, reads internals of Go's runtime, and refuses to compile with a release that it does
+# not know. The toolchain in go.mod only replaces an older Go, so this selects it for a newer release too.
+TOOLCHAIN := $(shell sed -n 's/^toolchain //p' go.mod)
+ifeq ($(filter $(basename $(TOOLCHAIN)).%,$(shell $(GO) env GOVERSION 2>/dev/null)),)
+export GOTOOLCHAIN := $(TOOLCHAIN)
+endif
+GOFMT = $$($(GO) env GOROOT)/bin/gofmt
 # Everything is built in one way, so that targets, folders and branches share what the compiler has cached.
 export CGO_ENABLED ?= 0
 # Only a debugger needs debug symbols, and Delve builds its own program. Stack traces and profiles work without them.
@@ -127,7 +128,7 @@ test-race: ## Run the quick tests of the concurrent packages with the race detec
 	$(GO) run ./test/run -race
 
 .PHONY: test-full
-test-full: ## Run the slow tests, or one PART of them: race, long, bench, arm64, fuzz, clients-js, clients-python, clients-mcp, clients-web
+test-full: ## Run the slow tests, or one PART of them: race, long, bench, arm64, clients-js, clients-python, clients-mcp, clients-web
 ifneq ($(filter long,$(or $(PART),long)),)
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
 endif
@@ -230,7 +231,7 @@ checkers:
 
 .PHONY: check-format
 check-format: ## Is every Go file as gofmt writes it?
-	@unformatted=$$(gofmt -l $(GOFILES)); \
+	@unformatted=$$($(GOFMT) -l $(GOFILES)); \
 	if [[ -n $$unformatted ]]; then echo "not as gofmt writes it, run make fmt:"; echo "$$unformatted"; exit 1; fi
 
 .PHONY: check-imports
@@ -296,7 +297,7 @@ qdrant-fields: ## Write docs/reference/qdrant-fields.md from what the server doe
 
 .PHONY: fmt
 fmt: ## Format every Go file
-	gofmt -w $(GOFILES)
+	$(GOFMT) -w $(GOFILES)
 
 .PHONY: bench
 bench: ## Run the Go benchmarks matching BENCH in PKG

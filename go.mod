@@ -2,6 +2,8 @@ module github.com/vectord/vectord
 
 go 1.26.0
 
+toolchain go1.26.12
+
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.2.0
 	github.com/KimMachineGun/automemlimit v1.0.1

@@ -19,6 +19,8 @@ updates:
     directory: /deploy
     schedule:
       interval: monthly
+    ignore:
+      - dependency-name: golang # follows the toolchain in go.mod
   - package-ecosystem: github-actions
     directory: /
     schedule:

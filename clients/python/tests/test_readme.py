@@ -78,7 +78,7 @@ def test_readme_shows_its_program() -> None:
 @needs_model
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_readme(installs: bool, tmp_path: Path) -> None:
-    for name in ("Makefile", "clients", "docs", "examples", "tools"):
+    for name in ("Makefile", "go.mod", "clients", "docs", "examples", "tools"):
         (tmp_path / name).symlink_to(ROOT / name)
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/vectord").symlink_to(os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"])
