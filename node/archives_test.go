@@ -327,7 +327,7 @@ func extractArchive(t *testing.T, name string) *archive {
 func TestWriteFormat(t *testing.T) {
 	name := os.Getenv("FORMAT_NAME")
 	if name == "" {
-		t.Skip("makes archives for later versions when FORMAT_NAME is set")
+		testutil.Inapplicable(t, "makes archives for later versions when FORMAT_NAME is set")
 	}
 	program, err := testserver.Program(t.TempDir())
 	testutil.Must(t, err)

@@ -21,7 +21,7 @@ const batchedMin = growthShare * togetherMin
 func needBlocks(t *testing.T) {
 	t.Helper()
 	if simd.Chosen == simd.Go {
-		t.Skip("this machine has no kernel for blocks")
+		testutil.Inapplicable(t, "this machine has no kernel for blocks")
 	}
 }
 
@@ -213,7 +213,7 @@ func TestScansNoticeMisleadingSketches(t *testing.T) {
 	vectors := slices.Concat(topic(1, old, nil, 1, 0, 12), topic(2, n-old, nil, 1, 100, 112))
 	g := batchedWorld(t, api.Euclid, vectors, n, Config{EfConstruction: 60}).graph
 	if g.sketcher == nil {
-		t.Skip("this machine has no kernel for sketches")
+		testutil.Inapplicable(t, "this machine has no kernel for sketches")
 	}
 	// f scans for some nodes, as a part of a batch with the given nodes.
 	f := func(nodes, batch []uint32, wantSketches, wantTrusted bool) {

@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
 	"github.com/vectord/vectord/index/quant"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 func TestConfig(t *testing.T) {
@@ -320,7 +321,7 @@ func TestMemory(t *testing.T) {
 
 func TestSearchAllocs(t *testing.T) {
 	if raceEnabled {
-		t.Skip("the race detector makes pools forget")
+		testutil.Inapplicable(t, "the race detector makes pools forget")
 	}
 	const n = 3000
 	w := newWorld(t, api.Euclid, clustered(1, n, 16), n, Config{})

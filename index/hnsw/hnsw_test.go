@@ -39,7 +39,7 @@ func clustered(seed uint64, n, dim int) [][]float32 {
 func oneGoroutine(t *testing.T) {
 	t.Helper()
 	if raceEnabled {
-		t.Skip("runs in one goroutine")
+		testutil.Inapplicable(t, "runs in one goroutine")
 	}
 }
 

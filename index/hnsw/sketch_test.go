@@ -39,7 +39,7 @@ func sketchWorld(t *testing.T, d api.Distance, sample, later [][]float32) (w *wo
 	n := len(vectors) - 100
 	w = newWorld(t, d, vectors, 0, Config{EfConstruction: 60})
 	if w.graph.sketcher == nil {
-		t.Skip("this machine has no kernel for sketches") // quant's TestSketchSize fails if it has one
+		testutil.Inapplicable(t, "this machine has no kernel for sketches") // quant's TestSketchSize fails if it has one
 	}
 	for slot := range n {
 		w.insert(t, uint32(slot))
@@ -121,7 +121,7 @@ func TestSketchesUnderChanges(t *testing.T) {
 	w := newWorld(t, api.Euclid, topic(1, sketchSample, nil, 1, 0, 16), 0, Config{EfConstruction: 40})
 	g := w.graph
 	if g.sketcher == nil {
-		t.Skip("this machine has no kernel for sketches")
+		testutil.Inapplicable(t, "this machine has no kernel for sketches")
 	}
 	g.arenaSlots = func(least, _ uint64, _ int) uint64 { return least + n/10 }
 	p := Params{K: 10, Depth: 30, Ef: 20}

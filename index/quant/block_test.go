@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 func TestBlockKernels(t *testing.T) {
@@ -37,7 +38,7 @@ func TestBlockKernels(t *testing.T) {
 // TestBlocksRankLikeRows checks that the scores of rows differ about as their distances do.
 func TestBlocksRankLikeRows(t *testing.T) {
 	if simd.Chosen == simd.Go {
-		t.Skip("this machine has no kernel for blocks")
+		testutil.Inapplicable(t, "this machine has no kernel for blocks")
 	}
 	f := func(s *Scalar, vectors [][]float32, sketches bool, errorMax float64) {
 		t.Helper()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/simd"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // ofRank returns n vectors of length dim. Only the first rank components vary much. The mean is far
@@ -33,7 +34,7 @@ func ofRank(d api.Distance, n, dim, rank int) [][]float32 {
 
 func needSketches(tb testing.TB) {
 	if !sketchesAreFast(simd.Chosen) {
-		tb.Skipf("%s has no kernel for sketches", simd.Chosen)
+		testutil.Inapplicable(tb, simd.Chosen.String()+" has no kernel for sketches")
 	}
 }
 

@@ -14,6 +14,17 @@ func Long(t testing.TB) {
 	}
 }
 
+// InapplicableAttr is the attribute with which Inapplicable marks a test for test/run.
+const InapplicableAttr = "inapplicable"
+
+// Inapplicable skips a test that no installation could make run, for example because the processor
+// lacks an instruction. In CI, every other skip is a failure.
+func Inapplicable(t testing.TB, reason string) {
+	t.Helper()
+	t.Attr(InapplicableAttr, "true")
+	t.Skip(reason)
+}
+
 // ModelPeers returns the folder into which tools/model-peers has installed sentence-transformers
 // and llama.cpp. It skips the test if they are missing.
 func ModelPeers(t testing.TB) string {

@@ -81,7 +81,7 @@ func playSchedules(t *testing.T, replicas int, first, count uint64) {
 // TestSeed shows everything that happens in one schedule.
 func TestSeed(t *testing.T) {
 	if os.Getenv("PBFT_SEED") == "" {
-		t.Skip("PBFT_SEED chooses a schedule")
+		testutil.Inapplicable(t, "PBFT_SEED chooses a schedule")
 	}
 	w := newWorld(setting(t, "PBFT_SEED", 0), int(setting(t, "PBFT_REPLICAS", 4)))
 	w.trace = func(format string, args ...any) {

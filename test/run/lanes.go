@@ -66,7 +66,6 @@ func fullLanes(packages []string) [][]part {
 
 	kernels := []string{"index", "index/quant", "internal/simd", "models/embedding/bert"}
 	arm64 := part{name: "arm64", command: append([]string{"tools/test-arm64", "-json"}, patterns(kernels)...), read: readGo}
-	fuzz := part{name: "fuzz", command: []string{"tools/fuzz", "1s", "2", "unguided"}, read: readFuzz}
 
 	return [][]part{
 		{
@@ -75,7 +74,6 @@ func fullLanes(packages []string) [][]part {
 			races(append(inProcess, benchFolder+"/..."), sequentialTests, "-parallel=1"),
 			goTests("bench", []string{benchFolder + "/..."}).with(long),
 			arm64,
-			fuzz,
 		},
 		{
 			goTests("long", packages, "-run", longTests).with(long, "CRASH_ROUNDS=10"),

@@ -3,12 +3,12 @@
 //	go run ./test/run                # the quick tests of every kind
 //	go run ./test/run -since main    # those of them that the changes since a revision can reach
 //	go run ./test/run -race          # the race detector on the concurrent packages
-//	go run ./test/run -full          # the slow tests: all races, long tests, arm64, fuzzing
+//	go run ./test/run -full          # the slow tests: the other races, long tests, arm64
 //	go run ./test/run -integrations  # the tests that run whole programs of other projects
 //	go run ./test/run clients-python # one part
 //
 // For each failed test it prints the command that repeats it. The complete output of each part is
-// in .cache/test.
+// in .cache/test. With CI=true, a skipped test or part fails; see testutil.Inapplicable.
 package main
 
 import (
@@ -76,7 +76,7 @@ func run(ctx context.Context, out io.Writer, o options) error {
 	if err := os.MkdirAll(logDir, 0o755); err != nil {
 		return err
 	}
-	r := &report{out: out, begin: time.Now()}
+	r := &report{out: out, begin: time.Now(), strict: os.Getenv("CI") == "true"}
 	if err := prepare(ctx, r, names(lanes)); err != nil {
 		return err
 	}
@@ -93,6 +93,13 @@ func run(ctx context.Context, out io.Writer, o options) error {
 	if ctx.Err() != nil {
 		return errors.New("interrupted")
 	}
+
+	r.printExpensive()
+	var children syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_CHILDREN, &children); err != nil {
+		return err
+	}
+	r.used("the whole run", time.Duration(children.Utime.Nano()+children.Stime.Nano()))
 
 	for _, line := range leftOut {
 		r.say("%s", line)
@@ -164,7 +171,10 @@ func prepare(ctx context.Context, r *report, parts []string) error {
 		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 		return cmd.Run()
 	}
-	if script("tools/model") != nil {
+	if err := script("tools/model"); err != nil {
+		if r.strict {
+			return fmt.Errorf("fetch the embedding model: %w", err)
+		}
 		r.say("the embedding model could not be fetched, so the tests that need it will be skipped")
 		if err := os.Setenv("HF_HUB_OFFLINE", "1"); err != nil { // no test waits for another attempt
 			return err

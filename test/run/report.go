@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -20,21 +21,29 @@ const (
 // result is the result of one test.
 type result struct {
 	part    string // row in the table
+	place   string // package or file
 	test    string
 	outcome outcome
-	why     string // reason, if the test was skipped
+	took    time.Duration
 	output  string // output, if the test failed
-	repeat  string // command that repeats the test, if it failed
+	repeat  string // command that repeats the test
+
+	why          string // reason, if the test was skipped
+	inapplicable bool   // it was skipped, and no installation would change that
 }
+
+// expensiveTests is the number of tests whose time the report prints.
+const expensiveTests = 20
 
 // report collects the results of all parts. Its methods may be called concurrently.
 type report struct {
-	out   io.Writer
-	begin time.Time
+	out    io.Writer
+	begin  time.Time
+	strict bool // a skipped test or part fails, unless it is inapplicable
 
-	mu    sync.Mutex // guards the fields below, and out
-	rows  []*row
-	notes []result // failed and skipped tests
+	mu      sync.Mutex // guards the fields below, and out
+	rows    []*row
+	results []result
 }
 
 // row counts the results of a part.
@@ -57,12 +66,14 @@ func (r *report) row(part string) *row {
 
 // add counts a result. It prints failures immediately.
 func (r *report) add(res result) {
+	if r.strict && res.outcome == skipped && !res.inapplicable {
+		res.outcome, res.output = failed, "CI must not skip this: "+res.why
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.row(res.part).counts[res.outcome]++
-	if res.outcome != passed {
-		r.notes = append(r.notes, res)
-	}
+	r.results = append(r.results, res)
 	if res.outcome == failed {
 		fmt.Fprintf(r.out, "\nFAILED %s: %s\n%s\nrepeat it: %s\n\n", res.part, res.test, strings.TrimSpace(res.output),
 			res.repeat)
@@ -97,6 +108,21 @@ func (r *report) say(format string, args ...any) {
 	fmt.Fprintf(r.out, "%5.0f s  %s\n", time.Since(r.begin).Seconds(), fmt.Sprintf(format, args...))
 }
 
+// printExpensive prints the tests that took longest. Tests share their processes, so they have no
+// processor time of their own.
+func (r *report) printExpensive() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	slices.SortStableFunc(r.results, func(a, b result) int { return cmp.Compare(b.took, a.took) })
+
+	fmt.Fprintln(r.out, "\nthe most expensive tests, in seconds from start to end:")
+	for _, res := range r.results[:min(len(r.results), expensiveTests)] {
+		part, _, _ := strings.Cut(res.part, "/")
+		fmt.Fprintf(r.out, "%7.1f  %-14s  %s %s\n", res.took.Seconds(), part, res.place, res.test)
+	}
+	fmt.Fprintln(r.out)
+}
+
 // finish prints the table and returns false if a test failed. Below each part it lists the failed
 // and skipped tests, with the command that repeats them or with the reason.
 func (r *report) finish() bool {
@@ -112,8 +138,8 @@ func (r *report) finish() bool {
 		for outcome, n := range row.counts {
 			total[outcome] += n
 		}
-		for _, res := range r.notes {
-			if res.part != row.part {
+		for _, res := range r.results {
+			if res.part != row.part || res.outcome == passed {
 				continue
 			}
 			if res.outcome == skipped {

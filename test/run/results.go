@@ -13,14 +13,19 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 const module = "github.com/vectord/vectord"
 
-// readGo reads the output of `go test -json`. Each top-level test is one result.
+// readGo reads the output of `go test -json`. Each top-level test is one result, and so is each
+// skipped subtest.
 func readGo(p part, stdout io.Reader, r *report) error {
 	output := map[string]*strings.Builder{} // by package and test, or by package
 	open := map[string][]string{}           // for each package, the tests that run: started, and not paused or ended
+	inapplicable := map[string]bool{}       // by package and test or subtest
+	subtests := map[string]time.Duration{}  // the time of the subtests of each
 	return eachLine(stdout, func(line string) error {
 		var e goEvent
 		if why, found := strings.CutPrefix(line, skippedPrefix); found {
@@ -45,16 +50,31 @@ func readGo(p part, stdout io.Reader, r *report) error {
 			if !sub {
 				open[e.Package] = slices.DeleteFunc(open[e.Package], func(other string) bool { return other == test })
 			}
-		case "pass", "fail", "skip":
-			if sub {
-				break
+		case "attr":
+			if e.Key == testutil.InapplicableAttr {
+				inapplicable[e.Package+" "+e.Test] = true
 			}
+		case "pass", "fail", "skip":
 			if test == "" {
 				p.packageEnded(e, open[e.Package], output, r)
 				break
 			}
+
+			res := p.goResult(e.Package, e.Test, e.Action, output[key].String())
+			res.inapplicable = inapplicable[e.Package+" "+e.Test]
+			// The time of a test does not include its parallel subtests.
+			took := max(seconds(e.Elapsed), subtests[e.Package+" "+e.Test])
+			if sub {
+				subtests[e.Package+" "+path.Dir(e.Test)] += took
+				if res.outcome == skipped {
+					r.add(res)
+				}
+				break
+			}
+
 			open[e.Package] = slices.DeleteFunc(open[e.Package], func(other string) bool { return other == test })
-			r.add(p.goResult(e.Package, test, e.Action, output[key].String()))
+			res.took = took
+			r.add(res)
 			delete(output, key)
 		}
 		return nil
@@ -63,16 +83,18 @@ func readGo(p part, stdout io.Reader, r *report) error {
 
 // goEvent is one line of the output of `go test -json`.
 type goEvent struct {
-	Action, Package, ImportPath, Test, Output, FailedBuild string
-	Elapsed                                                float64
+	Action, Package, ImportPath, Test, Output, FailedBuild, Key string
+	Elapsed                                                     float64
 }
+
+func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
 // packageEnded adds the failures that do not belong to a single test: failed builds, and tests that
 // were running when the process ended.
 func (p part) packageEnded(e goEvent, open []string, output map[string]*strings.Builder, r *report) {
 	row := p.goRow(e.Package)
 	if e.Action != "skip" { // skipped packages have no tests
-		r.took(row, time.Duration(e.Elapsed*float64(time.Second)))
+		r.took(row, seconds(e.Elapsed))
 		r.say("%s %s: %.0f s", p.name, strings.TrimPrefix(e.Package, module+"/"), e.Elapsed)
 	}
 	if e.Action != "fail" {
@@ -93,14 +115,15 @@ func (p part) packageEnded(e goEvent, open []string, output map[string]*strings.
 }
 
 func (p part) goResult(pkg, test, action, output string) result {
-	res := result{part: p.goRow(pkg), test: test, output: output}
+	res := result{part: p.goRow(pkg), test: test, output: output, repeat: p.repeatGo(pkg, test)}
+	res.place = folderOf(pkg)
 	switch action {
 	case "pass":
 		res.outcome = passed
 	case "skip":
 		res.outcome, res.why = skipped, skipReason(output)
 	default:
-		res.outcome, res.repeat = failed, p.repeatGo(pkg, test)
+		res.outcome = failed
 	}
 	return res
 }
@@ -151,39 +174,7 @@ const skippedPrefix = "skipped: "
 
 // skippedAll returns the result of a part that cannot run on this machine.
 func (p part) skippedAll(why string) result {
-	return result{part: p.name, test: "all", outcome: skipped, why: why}
-}
-
-// readFuzz reads the output of tools/fuzz. For each target there is a line with "ok" or "FAIL", the
-// package and the target. After a failure, the lines up to the next target describe it.
-func readFuzz(p part, stdout io.Reader, r *report) error {
-	var finding *result
-	end := func() {
-		if finding != nil {
-			r.add(*finding)
-			finding = nil
-		}
-	}
-	defer end()
-	return eachLine(stdout, func(line string) error {
-		fields := strings.Fields(line)
-		if len(fields) != 3 || fields[0] != "ok" && fields[0] != "FAIL" || !strings.HasPrefix(fields[1], module) {
-			if finding != nil {
-				finding.output += line + "\n"
-			}
-			return nil
-		}
-		end()
-		res := result{part: p.name, test: fields[2], outcome: passed}
-		if fields[0] == "ok" {
-			r.add(res)
-			return nil
-		}
-		res.outcome = failed
-		res.repeat = fmt.Sprintf("go test -run '^%s$' .%s", fields[2], strings.TrimPrefix(fields[1], module))
-		finding = &res
-		return nil
-	})
+	return result{part: p.name, test: "all", outcome: skipped, why: why, repeat: p.repeat()}
 }
 
 // eachLine calls do for each line. It stops at the first error.
@@ -206,6 +197,7 @@ type junitSuite struct {
 	Cases  []struct {
 		File    string  `xml:"file,attr"`
 		Name    string  `xml:"name,attr"`
+		Seconds float64 `xml:"time,attr"`
 		Failure *string `xml:"failure"`
 		Error   *string `xml:"error"`
 		Skipped *struct {
@@ -235,13 +227,14 @@ func readJUnit(p part, stdout io.Reader, r *report) error {
 
 func (p part) addSuite(s junitSuite, r *report) {
 	for _, c := range s.Cases {
-		res := result{part: p.name, test: c.Name, outcome: passed}
+		res := result{part: p.name, place: c.File, test: c.Name, outcome: passed, took: seconds(c.Seconds)}
+		res.repeat = p.repeat(c.File)
+		if c.Name != "" { // otherwise the result belongs to the whole file
+			res.repeat += " '" + strings.ReplaceAll(c.Name, "'", `'\''`) + "'"
+		}
+
 		if fault := cmp.Or(c.Failure, c.Error); fault != nil {
 			res.outcome, res.output = failed, *fault
-			res.repeat = p.repeat(c.File)
-			if c.Name != "" { // otherwise the failure belongs to the whole file
-				res.repeat += " '" + strings.ReplaceAll(c.Name, "'", `'\''`) + "'"
-			}
 		} else if c.Skipped != nil {
 			res.outcome, res.why = skipped, c.Skipped.Message
 		}

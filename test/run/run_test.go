@@ -1,10 +1,13 @@
 package main
 
 import (
+	"io"
 	"os"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // table runs a part in a new folder with the given files. It returns the resulting table without
@@ -109,9 +112,66 @@ exit 1`,
 		"0 passed, 1 failed, 0 skipped")
 }
 
-func TestFuzzResults(t *testing.T) {
-	got := table(t, part{name: "fuzz", command: []string{"echo",
-		"2 fuzz targets\nok    " + module + "/index FuzzCode\nFAIL  " + module + "/storage FuzzRow\n--- FAIL: it fell\nok    " + module + "/storage FuzzKey"}, read: readFuzz}, nil)
-	compare(t, got, "fuzz 2 1 0", "failed FuzzRow; repeat it: go test -run '^FuzzRow$' ./storage",
-		"2 passed, 1 failed, 0 skipped")
+// goEvents prints the output of `go test -json` for some tests of the package index.
+func goEvents(events ...string) part {
+	text := ""
+	for _, e := range events {
+		text += `{"Package":"` + module + `/index",` + e + "}\n"
+	}
+	return part{name: "go", command: []string{"printf", "%s", text}, read: readGo}
+}
+
+func junit(cases string) part {
+	script := "echo '<testsuite>" + cases + `</testsuite>' >"$TEST_REPORT"`
+	return part{name: "clients", command: []string{"sh", "-c", script}, read: readJUnit}
+}
+
+func TestSkipsFailInCI(t *testing.T) {
+	f := func(p part, wantPassed bool) {
+		t.Helper()
+		if r := runParts(t, &report{out: io.Discard}, p); !r.finish() {
+			t.Errorf("%q fails outside CI", p.command)
+		}
+		if got := runParts(t, &report{out: io.Discard, strict: true}, p).finish(); got != wantPassed {
+			t.Errorf("%q in CI: got passed = %t, want %t", p.command, got, wantPassed)
+		}
+	}
+	const marked = `"Action":"attr","Key":"` + testutil.InapplicableAttr + `"`
+	f(goEvents(`"Action":"pass","Test":"TestA"`), true)
+	f(goEvents(`"Action":"skip","Test":"TestA"`), false)
+	f(goEvents(`"Action":"skip","Test":"TestA/node"`, `"Action":"pass","Test":"TestA"`), false)
+	f(goEvents(marked+`,"Test":"TestA"`, `"Action":"skip","Test":"TestA"`), true)
+	f(goEvents(marked+`,"Test":"TestA/a"`, `"Action":"skip","Test":"TestA/b"`), false)
+	f(junit(`<testcase name="a"><skipped message="no model"/></testcase>`), false)
+	f(part{name: "clients", command: []string{"echo", "skipped: no npm"}, read: readJUnit}, false)
+	f(part{name: "race", needs: "no-such-compiler"}, false)
+}
+
+func TestExpensiveTests(t *testing.T) {
+	var out strings.Builder
+	r := runParts(t, &report{out: &out},
+		junit(strings.Repeat(`<testcase file="a.py" name="cheap" time="0.1"/>`, 30)+
+			`<testcase file="a.py" name="dear" time="4"/>`),
+		goEvents(
+			`"Action":"pass","Test":"TestSerial/a","Elapsed":2`, `"Action":"pass","Test":"TestSerial","Elapsed":3`,
+			`"Action":"pass","Test":"TestParallel/a","Elapsed":2`, `"Action":"pass","Test":"TestParallel/b","Elapsed":3`,
+			`"Action":"pass","Test":"TestParallel","Elapsed":0`))
+
+	out.Reset()
+	r.printExpensive()
+	_, list, _ := strings.Cut(out.String(), ":\n")
+	compare(t, strings.Join(strings.Fields(list), " "),
+		"5.0 go index TestParallel 4.0 clients a.py dear 3.0 go index TestSerial"+
+			strings.Repeat(" 0.1 clients a.py cheap", 17))
+}
+
+// runParts runs parts in a new folder, and returns r.
+func runParts(t *testing.T, r *report, parts ...part) *report {
+	t.Helper()
+	t.Chdir(t.TempDir())
+	testutil.Must(t, os.MkdirAll(logDir, 0o755))
+	for _, p := range parts {
+		p.run(t.Context(), r)
+	}
+	return r
 }

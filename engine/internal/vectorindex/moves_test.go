@@ -28,7 +28,7 @@ func newBatchedBench(t *testing.T, vector func(uint32) []float32) (*bench, *hnsw
 	b.Settle()
 	g := b.graph.Load()
 	if least, most := g.BatchSizes(); least > most {
-		t.Skip("this machine has no kernel for batches")
+		testutil.Inapplicable(t, "this machine has no kernel for batches")
 	}
 	return b, g
 }
