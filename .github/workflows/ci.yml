@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: go.mod
           cache-dependency-path: '**/go.sum'
       - uses: actions/setup-node@v5
         with:
@@ -36,9 +36,11 @@ jobs:
         with:
           path: ~/.cache/vectord
           key: model-${{ hashFiles('models/embedding/minilm/minilm.go') }}
-      # Without the model and actionlint, .ci/run would skip the tests and the check that need them.
-      - run: make model
-      - run: go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
+      - uses: mamba-org/setup-micromamba@v2 # make check installs ShellCheck with it
+        with:
+          init-shell: none
+      - name: Update the package lists, from which the tests take Prometheus
+        run: sudo apt-get update -qq
       - run: .ci/run
 
   vulnerabilities:
@@ -50,5 +52,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: go.mod
       - run: make vuln
