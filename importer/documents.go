@@ -18,6 +18,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/importer/folder"
+	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -32,8 +33,7 @@ const (
 	awaitedPassagesMax = 200
 	// In a red collection, it waits stalledWaitMax for progress. The failure may concern only one
 	// text.
-	stalledWaitMax   = 5 * time.Second
-	waitPollInterval = 100 * time.Millisecond
+	stalledWaitMax = 5 * time.Second
 
 	// skippedShownMax is how many files import names for each reason to skip them.
 	skippedShownMax = 3
@@ -507,7 +507,7 @@ func (im *documentImport) awaitVectors(all bool) error {
 		mostWaiting = max(mostWaiting, im.waiting)
 		done := 1 - float64(im.waiting)/float64(mostWaiting)
 		im.bar.Show(progressLine(begin, done, passages+" to embed"))
-		if service.Sleep(im.Ctx, waitPollInterval) != nil {
+		if service.Sleep(im.Ctx, transfer.PollInterval) != nil {
 			return fmt.Errorf("the documents are stored, and the server goes on embedding them: %w", im.Ctx.Err())
 		}
 	}

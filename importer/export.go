@@ -18,7 +18,6 @@ import (
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/durable"
 	"github.com/vectord/vectord/internal/reqctx"
-	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
@@ -27,13 +26,6 @@ const (
 	exportPageBytes = 4 << 20
 	exportPageFirst = 16
 	exportPageMax   = 1000
-
-	// exportPollInterval is how often an export asks whether the pending writes have ended.
-	exportPollInterval = 200 * time.Millisecond
-
-	// partialSuffix marks the file of an export until it is complete. A part of a file with JSON
-	// lines would look complete.
-	partialSuffix = ".partial"
 )
 
 // Export describes an export. vectord export --help explains the flags of the same names.
@@ -44,7 +36,7 @@ type Export struct {
 	Force      bool
 	Client     func(attempts int) (*client.Client, error) // as in Options
 
-	ownKey *api.ShardKey // of the exported tenant; the file has it even without points
+	OwnKey *api.ShardKey // of the exported tenant; the file has it even without points
 }
 
 // Run writes the points of the collection to the file.
@@ -69,7 +61,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	if _, _, ofTenant := api.SplitTenant(e.Collection); !ofTenant && access.Tenant != "" {
 		e.Collection = api.OfTenant(e.Collection, access.Tenant)
 	}
-	info, err := afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
+	info, err := transfer.AfterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) {
 		return server.CollectionWithFingerprints(s.Ctx, e.Collection)
 	})
 	if err != nil {
@@ -80,7 +72,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	layout := &table.Layout{TextIDs: beyondInt64 != nil,
-		Settings: table.Settings{Config: info.Config, Models: info.Models, Indexes: indexesOf(&info)}}
+		Settings: table.Settings{Config: info.Config, Models: info.Models, Indexes: transfer.IndexesOf(&info)}}
 	if layout.Keys, err = e.keysOf(s.Ctx, server, &info); err != nil {
 		return err
 	}
@@ -90,7 +82,7 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 		}
 	}
 	begin, points := time.Now(), 0
-	err = durable.ReplaceFile(durable.OS, e.File, e.File+partialSuffix, func(out durable.File) (err error) {
+	err = durable.ReplaceFile(durable.OS, e.File, e.File+transfer.PartialSuffix, func(out durable.File) (err error) {
 		w := table.NewJSONLWriter(out, layout)
 		if extension == ".parquet" {
 			if w, err = table.NewParquetWriter(out, layout); err != nil {
@@ -119,29 +111,6 @@ func (e *Export) Run(ctx context.Context, stdout, stderr io.Writer) error {
 	return nil
 }
 
-// afterPendingWrites returns the info of a collection once the writes by filter that are pending
-// now have ended. An earlier export would have only a part of them.
-func afterPendingWrites(ctx context.Context, stderr io.Writer, read func() (api.CollectionInfo, error)) (api.CollectionInfo, error) {
-	info, err := read()
-	awaited := info.PendingWrites
-	if len(awaited) > 0 {
-		fmt.Fprintf(stderr, "waiting for %s by filter; pending_writes in the collection's info shows the progress\n",
-			terminal.Counted(len(awaited), "write"))
-	}
-	isAwaited := func(w api.PendingWrite) bool {
-		return slices.ContainsFunc(awaited, func(a api.PendingWrite) bool {
-			return a.OperationID == w.OperationID && a.AcceptedAt == w.AcceptedAt
-		})
-	}
-	for err == nil && slices.ContainsFunc(info.PendingWrites, isAwaited) {
-		if service.Sleep(ctx, exportPollInterval) != nil {
-			return info, ctx.Err()
-		}
-		info, err = read()
-	}
-	return info, err
-}
-
 // checkSameModels returns an error if the collection has switched a model since the export began.
 func (e *Export) checkSameModels(s *session, server *client.Client, before map[string]api.CollectionModel) error {
 	now, err := server.CollectionWithFingerprints(s.Ctx, e.Collection)
@@ -161,7 +130,7 @@ func (e *Export) keysOf(ctx context.Context, server *client.Client, info *api.Co
 		return nil, nil
 	}
 	if _, tenant, ok := api.SplitTenant(e.Collection); ok {
-		key := *cmp.Or(e.ownKey, &api.ShardKey{Name: tenant})
+		key := *cmp.Or(e.OwnKey, &api.ShardKey{Name: tenant})
 		first, err := server.Points().Scroll(ctx, e.Collection, api.ScrollRequest{Limit: 1}) // a tenant cannot list keys
 		for _, p := range first.Points {
 			if p.ShardKey != nil && slices.Contains(api.TenantKeys(tenant), *p.ShardKey) {
@@ -176,19 +145,15 @@ func (e *Export) keysOf(ctx context.Context, server *client.Client, info *api.Co
 	}
 	var matching []table.Key
 	for _, k := range keys {
-		n, err := server.Points().Count(ctx, e.Collection, api.CountRequest{Filter: e.Filter, ShardKeys: onlyKey(k.Key)})
+		n, err := server.Points().Count(ctx, e.Collection, api.CountRequest{Filter: e.Filter, ShardKeys: transfer.OnlyKey(k.Key)})
 		if err != nil {
 			return nil, err
 		}
-		if n > 0 || e.ownKey != nil && *e.ownKey == k.Key {
+		if n > 0 || e.OwnKey != nil && *e.OwnKey == k.Key {
 			matching = append(matching, k)
 		}
 	}
 	return matching, nil
-}
-
-func onlyKey(key api.ShardKey) *api.ShardSelector {
-	return &api.ShardSelector{Keys: []api.ShardKey{key}}
 }
 
 // copyPoints writes the points key by key and in the order of their ids, and returns their number.
@@ -203,7 +168,7 @@ func (e *Export) copyPoints(s *session, server *client.Client, info *api.Collect
 	keyed, points := info.Config.Params.ShardingMethod == api.ShardingCustom, 0
 	for !keyed || len(keys) > 0 {
 		if keyed {
-			scroll.ShardKeys = onlyKey(keys[0].Key)
+			scroll.ShardKeys = transfer.OnlyKey(keys[0].Key)
 		}
 		page, err := server.Points().Scroll(s.Ctx, e.Collection, scroll)
 		if err != nil {

@@ -2,8 +2,8 @@
 // folders of documents between files and a server. Its errors and notes name the flags of these
 // commands.
 //
-// Package table reads and writes the formats of tables, folder finds and reads documents, and
-// qdrant copies the collections of another server.
+// Package table reads and writes the formats of tables, folder finds and reads documents,
+// qdrant copies the collections of another server, and tenant handles all data of a tenant.
 package importer
 
 import (
@@ -60,6 +60,14 @@ func Run(ctx context.Context, o *Options, stdout, stderr io.Writer) error {
 		return o.importDocuments(s)
 	}
 	return o.importTable(s)
+}
+
+// Restore imports tables that were exported from one tenant. It writes the points as they were, and
+// cannot be resumed. Unlike Run, it leaves it to the caller to show retries.
+func (o *Options) Restore(ctx context.Context, stdout, stderr io.Writer) error {
+	restore := *o
+	restore.restores = true
+	return restore.importTable(&session{Ctx: ctx, Stdout: stdout, Stderr: stderr})
 }
 
 // commandLine returns a command for the user to paste into a shell. It names the import's server,

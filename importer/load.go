@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -134,7 +135,7 @@ func (l *Load) send(ctx context.Context, b batch) (err error) {
 		_, err = l.Client.Load(ctx, l.Collection, b.points, api.WriteOptions{})
 		return err
 	}
-	op := api.Operation{Kind: api.OpUpsert, Points: b.points, ShardKeys: onlyKey(*b.key)}
+	op := api.Operation{Kind: api.OpUpsert, Points: b.points, ShardKeys: transfer.OnlyKey(*b.key)}
 	_, err = l.Client.Points().Write(ctx, l.Collection, []api.Operation{op}, api.WriteOptions{})
 	return err
 }

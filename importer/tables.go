@@ -250,10 +250,6 @@ func (im *tableImport) finishPoints(t *target, written int, seconds float64) err
 	return nil
 }
 
-// blockedWaitMax is how long awaitGreen waits while the status is grey or red. The server may free
-// memory or retry in that time, but it may also need an operator.
-const blockedWaitMax = time.Minute
-
 // awaitGreen reads the info of a collection until its status is green.
 func awaitGreen(ctx context.Context, stderr io.Writer, read func() (api.CollectionInfo, error)) error {
 	bar := terminal.NewProgress(stderr)
@@ -269,13 +265,13 @@ func awaitGreen(ctx context.Context, stderr io.Writer, read func() (api.Collecti
 			return nil
 		case info.Status == api.StatusYellow:
 			lastWorking = time.Now()
-		case time.Since(lastWorking) >= blockedWaitMax:
+		case time.Since(lastWorking) >= transfer.BlockedWaitMax:
 			problem := cmp.Or(info.Problem, "the server needs a higher --memory-limit")
 			return fmt.Errorf("the collection stays %s: %s", info.Status, problem)
 		}
 
 		bar.Show(fmt.Sprintf("%s indexed; the collection is still %s", terminal.Counted(info.IndexedVectors, "vector"), info.Status))
-		if service.Sleep(ctx, waitPollInterval) != nil {
+		if service.Sleep(ctx, transfer.PollInterval) != nil {
 			return ctx.Err()
 		}
 	}
@@ -516,7 +512,7 @@ func (im *tableImport) existingTarget(info *api.CollectionInfo) (*target, error)
 		Settings: table.Settings{Config: info.Config},
 		exists:   true,
 		points:   info.Points,
-		present:  indexesOf(info),
+		present:  transfer.IndexesOf(info),
 	}
 	if err := im.checkDistance(t); err != nil {
 		return nil, err
@@ -570,7 +566,7 @@ func (im *tableImport) missingIndexes(t *target) map[string]api.FieldSchema {
 	}
 
 	missing := maps.Clone(exported.Indexes)
-	for _, field := range tenantFields(exported.Indexes) {
+	for _, field := range transfer.TenantFields(exported.Indexes) {
 		delete(missing, field)
 	}
 	for field := range t.present {
@@ -722,7 +718,7 @@ func (im *tableImport) planKeys(t *target) error {
 func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.Key) ([]table.Key, error) {
 	_, err := im.server.Collections().Info(im.Ctx, im.Collection)
 	needsKey := client.StatusOf(err) == http.StatusNotFound // it has no key, and cannot use a shared one
-	own := ownKey(exported, tenant)
+	own := transfer.OwnKey(exported, tenant)
 
 	if needsKey {
 		if own >= 0 {
@@ -730,7 +726,7 @@ func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.K
 		}
 
 		shared := slices.IndexFunc(exported, func(k table.Key) bool { return k.Key.Name == api.SharedShardKey })
-		hasTenantField := len(tenantFields(t.Indexes)) > 0 || len(tenantFields(t.present)) > 0
+		hasTenantField := len(transfer.TenantFields(t.Indexes)) > 0 || len(transfer.TenantFields(t.present)) > 0
 		if shared >= 0 && hasTenantField {
 			return exported[shared : shared+1], nil
 		}
@@ -754,11 +750,6 @@ func (im *tableImport) missingKeyOf(tenant string, t *target, exported []table.K
 	return exported[own : own+1], nil
 }
 
-// ownKey returns the position of a tenant's own key, or -1.
-func ownKey(keys []table.Key, tenant string) int {
-	return slices.IndexFunc(keys, func(k table.Key) bool { return slices.Contains(api.TenantKeys(tenant), k.Key) })
-}
-
 // create creates what the target lacks.
 func (im *tableImport) create(t *target) error {
 	collections := im.server.Collections()
@@ -766,7 +757,7 @@ func (im *tableImport) create(t *target) error {
 
 	if !t.exists {
 		forTenant := name != im.Collection
-		separatesTenants := t.Config.Params.ShardingMethod != "" || len(tenantFields(t.Indexes)) > 0
+		separatesTenants := t.Config.Params.ShardingMethod != "" || len(transfer.TenantFields(t.Indexes)) > 0
 		if forTenant && !separatesTenants {
 			t.Indexes = maps.Collect(maps.All(t.Indexes)) // unlike maps.Clone, this never returns nil
 			t.Indexes[api.DefaultTenantField] = api.TenantFieldSchema()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/importer/internal/transfer"
 )
 
 func TestParseDistance(t *testing.T) {
@@ -27,13 +28,13 @@ func TestParseDistance(t *testing.T) {
 }
 
 func TestAwaitGreen(t *testing.T) {
-	// Each status lasts for two thirds of blockedWaitMax.
+	// Each status lasts for two thirds of transfer.BlockedWaitMax.
 	f := func(want string, statuses ...api.CollectionStatus) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
 			err := awaitGreen(t.Context(), io.Discard, func() (info api.CollectionInfo, _ error) {
-				info.Status = statuses[time.Since(begin)/(blockedWaitMax*2/3)]
+				info.Status = statuses[time.Since(begin)/(transfer.BlockedWaitMax*2/3)]
 				if info.Status == api.StatusRed {
 					info.Problem = "the disk is full"
 				}
@@ -47,26 +48,4 @@ func TestAwaitGreen(t *testing.T) {
 	f("<nil>", "yellow", "yellow", "grey", "yellow", "red", "green")
 	f("--memory-limit", "yellow", "grey", "grey", "green")
 	f("the disk is full", "grey", "red", "green")
-}
-
-func TestAwaitModel(t *testing.T) {
-	// Each number of embedded points lasts for two thirds of blockedWaitMax. Then the change ends.
-	f := func(want, problem string, embedded ...int) {
-		t.Helper()
-		synctest.Test(t, func(t *testing.T) {
-			begin := time.Now()
-			err := awaitModel(t.Context(), io.Discard, "text", func() (info api.CollectionInfo, _ error) {
-				if i := int(time.Since(begin) / (blockedWaitMax * 2 / 3)); i < len(embedded) {
-					info.Problem, info.ModelChange = problem, &api.ModelChangeProgress{Embedded: embedded[i]}
-				}
-				return info, nil
-			})
-			if !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("%q, %v: got %v, want %s", problem, embedded, err, want)
-			}
-		})
-	}
-	f("<nil>", "", 0, 0, 0)
-	f("<nil>", "the old model is missing", 0, 5, 9)
-	f("is down", "the endpoint is down", 0, 5, 5)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/engine"
-	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/tenant"
 	"github.com/vectord/vectord/node"
 )
 
@@ -80,12 +80,12 @@ func (c *restoreCmd) restoreCollection(s *session) error {
 	if err != nil {
 		return err
 	}
-	name, tenant, _ := api.SplitTenant(c.Collection)
+	name, owner, _ := api.SplitTenant(c.Collection)
 	switch {
-	case tenant != "" && c.As != "":
+	case owner != "" && c.As != "":
 		return errors.New("--as restores a whole collection: leave out the tenant")
-	case tenant != "":
-		t := importer.Tenant{Name: tenant, Client: c.Client, TextFields: c.TextField}
+	case owner != "":
+		t := tenant.Data{Name: owner, Client: c.Client, TextFields: c.TextField}
 		return t.ReplacePart(s.Ctx, name, func(as string) error { return c.upload(s, server, name, as) }, s.Stdout, s.Stderr)
 	}
 	return c.restoreWhole(s, server)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/vectord/vectord/importer"
+	"github.com/vectord/vectord/importer/tenant"
 )
 
 type tenantCmd struct {
@@ -34,8 +34,8 @@ type tenantFlags struct {
 	serverFlags `embed:""`
 }
 
-func (f *tenantFlags) tenant() *importer.Tenant {
-	return &importer.Tenant{Name: f.Name, Client: f.Client}
+func (f *tenantFlags) tenant() *tenant.Data {
+	return &tenant.Data{Name: f.Name, Client: f.Client}
 }
 
 type tenantExportCmd struct {
@@ -84,7 +84,7 @@ func (f *textFields) Decode(ctx *kong.DecodeContext) error {
 func (c *tenantRestoreCmd) Run(s *session) error {
 	t := c.tenant()
 	t.TextFields = c.TextField
-	o := importer.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly, Collections: c.Collection}
+	o := tenant.RestoreOptions{Replace: c.Replace, TasksOnly: c.TasksOnly, Collections: c.Collection}
 	return t.Restore(s.Ctx, c.Folder, o, s.Stdout, s.Stderr)
 }
 

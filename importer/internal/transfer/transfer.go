@@ -1,4 +1,4 @@
-// Package transfer has what imports of files and copies of a server share.
+// Package transfer has what imports, exports and copies of a server share.
 package transfer
 
 import (
@@ -17,6 +17,10 @@ const (
 
 	// ProgressSuffix ends the name of the file with the progress.
 	ProgressSuffix = ".vectord-import"
+
+	// PartialSuffix marks the file of an export until it is complete. A part of a file with JSON
+	// lines would look complete.
+	PartialSuffix = ".partial"
 )
 
 // SaveJSON writes v as JSON and replaces the file atomically.

@@ -1,4 +1,4 @@
-package importer
+package tenant
 
 import (
 	"bufio"
@@ -34,7 +34,7 @@ type stateLine struct {
 }
 
 // eachStatePage calls fn with the tenant's states in a team, without their values.
-func (s *tenantSession) eachStatePage(server *client.Client, fn func([]api.State) error) error {
+func (s *session) eachStatePage(server *client.Client, fn func([]api.State) error) error {
 	for list := (api.StateList{Tenant: s.Name, Limit: api.MaxTaskBatch}); ; {
 		page, err := server.States().List(s.Ctx, list)
 		if err != nil || len(page) == 0 {
@@ -50,7 +50,7 @@ func (s *tenantSession) eachStatePage(server *client.Client, fn func([]api.State
 
 // keysByAge returns the keys of the tenant's states in the order of their last writes. A restore
 // keeps this order, because programs compare versions, as VectordSaver does.
-func (s *tenantSession) keysByAge(server *client.Client) (keys []string, err error) {
+func (s *session) keysByAge(server *client.Client) (keys []string, err error) {
 	versions := map[string]uint64{}
 	err = s.eachStatePage(server, func(page []api.State) error {
 		for _, st := range page {
@@ -64,7 +64,7 @@ func (s *tenantSession) keysByAge(server *client.Client) (keys []string, err err
 }
 
 // exportStates writes the tenant's states, and adds their number to m.
-func (s *tenantSession) exportStates(out io.Writer, m *manifest) error {
+func (s *session) exportStates(out io.Writer, m *manifest) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
@@ -95,7 +95,7 @@ func (s *tenantSession) exportStates(out io.Writer, m *manifest) error {
 }
 
 // eraseStates deletes the tenant's states in a team.
-func (s *tenantSession) eraseStates(server *client.Client) (deleted int, err error) {
+func (s *session) eraseStates(server *client.Client) (deleted int, err error) {
 	err = s.eachStatePage(server, func(page []api.State) error {
 		changes := make([]api.StateChange, len(page))
 		for i, st := range page {

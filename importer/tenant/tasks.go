@@ -1,4 +1,4 @@
-package importer
+package tenant
 
 import (
 	"bufio"
@@ -23,7 +23,7 @@ import (
 
 // schedulers returns a client for the tasks of each team, by its name. "" stands for the tasks
 // outside of teams.
-func (s *tenantSession) schedulers() (map[string]*client.Client, error) {
+func (s *session) schedulers() (map[string]*client.Client, error) {
 	var all rest.Teams
 	if err := s.server.Do(s.Ctx, http.MethodGet, "/teams", nil, &all); err != nil && api.KindOf(err) != api.KindUnsupported {
 		return nil, err
@@ -36,7 +36,7 @@ func (s *tenantSession) schedulers() (map[string]*client.Client, error) {
 }
 
 // eachTask calls fn for the tasks that match a filter, the newest first.
-func (s *tenantSession) eachTask(tasks api.Tasks, f *api.Filter, fn func(*api.Task) error) error {
+func (s *session) eachTask(tasks api.Tasks, f *api.Filter, fn func(*api.Task) error) error {
 	for scroll := (api.TaskScroll{Filter: f}); ; {
 		page, next, err := tasks.Scroll(s.Ctx, scroll)
 		for i := 0; i < len(page) && err == nil; i++ {
@@ -73,7 +73,7 @@ type exportedSchedule struct {
 }
 
 // ownSchedules returns the schedules whose tasks are the tenant's.
-func (s *tenantSession) ownSchedules(server *client.Client) ([]api.ScheduleInfo, error) {
+func (s *session) ownSchedules(server *client.Client) ([]api.ScheduleInfo, error) {
 	all, err := server.Schedules(s.Ctx)
 	return slices.DeleteFunc(all, func(one api.ScheduleInfo) bool { return one.Schedule.Task.FairnessKey != s.Name }), err
 }
@@ -82,7 +82,7 @@ func (s *tenantSession) ownSchedules(server *client.Client) ([]api.ScheduleInfo,
 const bodyMax = 32 << 20
 
 // exportTasks writes the tenant's tasks, and adds their number, queues and schedules to m.
-func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
+func (s *session) exportTasks(out io.Writer, m *manifest) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (s *tenantSession) exportTasks(out io.Writer, m *manifest) error {
 
 // warnOfOthers warns once for each other fairness key in the tenant's runs. These need such
 // children to go on, and only the operator knows whether their key is a tenant's.
-func (s *tenantSession) warnOfOthers(e *api.ExportedTask, warned map[string]bool) {
+func (s *session) warnOfOthers(e *api.ExportedTask, warned map[string]bool) {
 	keys := []string{e.Task.FairnessKey}
 	for i := range e.Steps {
 		keys = append(keys, e.Steps[i].FairnessKey)
@@ -155,7 +155,7 @@ func (s *tenantSession) warnOfOthers(e *api.ExportedTask, warned map[string]bool
 // eachExportedTask calls fn for the tenant's tasks and for their children, whatever fairness keys
 // those have. It reads a parent first. So if work goes on meanwhile, a child is never behind what
 // its parent knows of it.
-func (s *tenantSession) eachExportedTask(server *client.Client, fn func(*api.ExportedTask) error) error {
+func (s *session) eachExportedTask(server *client.Client, fn func(*api.ExportedTask) error) error {
 	type wanted struct{ id, parent api.TaskID } // parent is zero for the tenant's own tasks
 	var stack []wanted
 	err := s.eachTask(server.Tasks(), api.TenantTasks(s.Name), func(t *api.Task) error {
@@ -206,7 +206,7 @@ func (a *plannedTask) compare(b *plannedTask) int {
 
 // taskRestore is a checked tasksFile.
 type taskRestore struct {
-	*tenantSession
+	*session
 	file       *os.File
 	schedulers map[string]*client.Client
 	schedules  []exportedSchedule
@@ -220,8 +220,8 @@ type taskRestore struct {
 }
 
 // checkTasks reads all tasks of an export, and looks for their queues on the server.
-func (s *tenantSession) checkTasks(file *os.File, m *manifest) (*taskRestore, error) {
-	r := &taskRestore{tenantSession: s, file: file, schedules: m.Schedules, queues: m.Queues, refused: map[api.TaskID]bool{}}
+func (s *session) checkTasks(file *os.File, m *manifest) (*taskRestore, error) {
+	r := &taskRestore{session: s, file: file, schedules: m.Schedules, queues: m.Queues, refused: map[api.TaskID]bool{}}
 	durable, err := r.checkQueues(m.Queues)
 	if err != nil {
 		return nil, err
@@ -268,7 +268,7 @@ func sortPlan(plan []plannedTask) {
 
 // checkQueues finds the missing queues. It returns the team and the name of each durable queue.
 func (r *taskRestore) checkQueues(queues []exportedQueue) (durable map[[2]string]bool, err error) {
-	if r.schedulers, err = r.tenantSession.schedulers(); err != nil {
+	if r.schedulers, err = r.session.schedulers(); err != nil {
 		return nil, err
 	}
 	durable = map[[2]string]bool{}

@@ -1,4 +1,6 @@
-package importer
+// Package tenant does the work of vectord tenant: it exports, restores and erases the data of one
+// tenant. Its errors and notes name the flags of these commands.
+package tenant
 
 import (
 	"bufio"
@@ -7,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer"
 	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/importer/table"
 	"github.com/vectord/vectord/internal/durable"
@@ -23,11 +25,11 @@ import (
 	"github.com/vectord/vectord/internal/terminal"
 )
 
-// Tenant exports, restores and erases the data of one tenant, in all collections and teams. Its key
-// must have the permission to manage the server.
-type Tenant struct {
+// Data stands for the data of one tenant, in all collections and teams. The client's key must have
+// the permission to manage the server.
+type Data struct {
 	Name   string
-	Client func(attempts int) (*client.Client, error) // as in Options
+	Client func(attempts int) (*client.Client, error) // as in importer.Options
 	// TextFields has, by the names of vectors, the payload keys whose texts a restore embeds again if
 	// the collection has another model than the file. Without its key, such a file is refused. The
 	// name "" also stands for a collection's only vector.
@@ -55,20 +57,22 @@ type manifest struct {
 // usesQueues reports whether the export has tasks, states, schedules or examples.
 func (m *manifest) usesQueues() bool { return m.Tasks+m.States+len(m.Schedules)+m.examples() != 0 }
 
-// tenantSession is a running command of a Tenant.
-type tenantSession struct {
-	*Tenant
-	*session
+// session is a running command.
+type session struct {
+	*Data
+	Ctx            context.Context
+	Stdout, Stderr io.Writer
+
 	server  *client.Client
 	found   bool                // it has deleted something
 	warned  map[api.TaskID]bool // see reviewStopped
 	folders []string            // temporary ones, see removeFolders
 
-	knownParts []tenantPart // at the beginning of an erasure, see ownConversations
+	knownParts []part // at the beginning of an erasure, see ownConversations
 }
 
 // begin connects to the server for one command.
-func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSession, error) {
+func (t *Data) begin(ctx context.Context, stdout, stderr io.Writer) (*session, error) {
 	if err := api.CheckTenant(t.Name); err != nil {
 		return nil, err
 	}
@@ -78,16 +82,18 @@ func (t *Tenant) begin(ctx context.Context, stdout, stderr io.Writer) (*tenantSe
 	}
 
 	ctx = reqctx.Unrestricting(ctx) // with a lesser key, requests then fail instead of missing some data
-	return &tenantSession{
-		Tenant:  t,
-		session: newSession(ctx, stdout, stderr),
-		server:  server,
-		warned:  map[api.TaskID]bool{},
+	return &session{
+		Data:   t,
+		Ctx:    transfer.ShowRetries(ctx, stderr),
+		Stdout: stdout,
+		Stderr: stderr,
+		server: server,
+		warned: map[api.TaskID]bool{},
 	}, nil
 }
 
-// tenantPart says where a collection may have points of the tenant.
-type tenantPart struct {
+// part says where a collection may have points of the tenant.
+type part struct {
 	collection string
 	field      string         // the tenant field; empty: there is none
 	filter     *api.Filter    // on that field
@@ -97,7 +103,7 @@ type tenantPart struct {
 
 // parts returns the collections that can tell the tenant's points apart. It names the others in
 // notes, because the operator may believe that they have tenants.
-func (s *tenantSession) parts(notes io.Writer) (parts []tenantPart, err error) {
+func (s *session) parts(notes io.Writer) (parts []part, err error) {
 	names, err := s.server.Collections().List(s.Ctx)
 	if err != nil {
 		return nil, err
@@ -125,14 +131,14 @@ func (s *tenantSession) parts(notes io.Writer) (parts []tenantPart, err error) {
 }
 
 // partOf finds out how a collection tells the tenant's points apart.
-func (s *tenantSession) partOf(collection string) (p tenantPart, err error) {
+func (s *session) partOf(collection string) (p part, err error) {
 	info, err := s.server.Collections().Info(s.Ctx, collection)
 	if err != nil {
 		return p, err
 	}
 	p.collection = collection
 
-	fields := tenantFields(indexesOf(&info))
+	fields := transfer.TenantFields(transfer.IndexesOf(&info))
 	if len(fields) > 1 {
 		return p, fmt.Errorf("it cannot tell tenants apart, because each of %q has an index with is_tenant: keep it on one of them", fields)
 	}
@@ -161,7 +167,7 @@ func (s *tenantSession) partOf(collection string) (p tenantPart, err error) {
 
 // checkOwner returns an error if some points have no clear owner. An export would miss them, or an
 // erasure would take them from others.
-func (s *tenantSession) checkOwner(p tenantPart) error {
+func (s *session) checkOwner(p part) error {
 	if p.filter == nil {
 		return nil
 	}
@@ -180,7 +186,7 @@ func (s *tenantSession) checkOwner(p tenantPart) error {
 	}
 
 	foreign := &api.Filter{MustNot: p.filter.Must}
-	n, err = s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: foreign, ShardKeys: onlyKey(*p.own)})
+	n, err = s.server.Points().Count(s.Ctx, p.collection, api.CountRequest{Filter: foreign, ShardKeys: transfer.OnlyKey(*p.own)})
 	if err != nil {
 		return err
 	}
@@ -192,35 +198,21 @@ func (s *tenantSession) checkOwner(p tenantPart) error {
 }
 
 // count returns the number of the tenant's points in all keys.
-func (s *tenantSession) count(p tenantPart) (int, error) {
+func (s *session) count(p part) (int, error) {
 	var r api.CountRequest
 	switch {
 	case p.filter != nil:
 		r.Filter = p.filter
 	case p.own != nil:
-		r.ShardKeys = onlyKey(*p.own)
+		r.ShardKeys = transfer.OnlyKey(*p.own)
 	default:
 		return 0, nil
 	}
 	return s.server.Points().Count(s.Ctx, p.collection, r)
 }
 
-func indexesOf(info *api.CollectionInfo) map[string]api.FieldSchema {
-	indexes := map[string]api.FieldSchema{}
-	for field, index := range info.Fields {
-		indexes[field] = index.FieldSchema
-	}
-	return indexes
-}
-
-// tenantFields returns the fields whose indexes have is_tenant, sorted.
-func tenantFields(indexes map[string]api.FieldSchema) []string {
-	fields := slices.Sorted(maps.Keys(indexes))
-	return slices.DeleteFunc(fields, func(field string) bool { return !indexes[field].IsTenant() })
-}
-
 // Export writes the tenant's points, tasks and states to a new folder.
-func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Writer) error {
+func (t *Data) Export(ctx context.Context, dir string, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -272,7 +264,7 @@ func (t *Tenant) Export(ctx context.Context, dir string, stdout, stderr io.Write
 
 // exportLines writes a file with the function export.
 func exportLines(path string, m *manifest, export func(io.Writer, *manifest) error) error {
-	return durable.ReplaceFile(durable.OS, path, path+partialSuffix, func(f durable.File) error {
+	return durable.ReplaceFile(durable.OS, path, path+transfer.PartialSuffix, func(f durable.File) error {
 		out := bufio.NewWriter(f)
 		if err := export(out, m); err != nil {
 			return err
@@ -283,7 +275,7 @@ func exportLines(path string, m *manifest, export func(io.Writer, *manifest) err
 
 // exportPart writes the file for a part and adds it to the manifest, if the tenant has points or a
 // shard key there. The settings of other collections are none of the tenant's business.
-func (s *tenantSession) exportPart(p tenantPart, dir string, m *manifest) error {
+func (s *session) exportPart(p part, dir string, m *manifest) error {
 	if scratchName.MatchString(p.collection) {
 		return nil
 	}
@@ -300,13 +292,13 @@ func (s *tenantSession) exportPart(p tenantPart, dir string, m *manifest) error 
 }
 
 // exportOf returns the export of a part into the file for a collection.
-func (s *tenantSession) exportOf(p tenantPart, dir, collection string) *Export {
-	e := &Export{
+func (s *session) exportOf(p part, dir, collection string) *importer.Export {
+	e := &importer.Export{
 		File:       filepath.Join(dir, collection+collectionSuffix),
 		Collection: p.collection,
 		Filter:     p.filter,
 		Client:     s.Client,
-		ownKey:     p.own,
+		OwnKey:     p.own,
 	}
 	if p.filter == nil {
 		e.Collection = api.OfTenant(p.collection, s.Name)
@@ -325,7 +317,7 @@ type RestoreOptions struct {
 // Restore imports the collections of an export as the tenant's parts, and then its states and
 // tasks. It creates the missing collections, shard keys and queues. It never changes a task or a
 // state that the server has.
-func (t *Tenant) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) (err error) {
+func (t *Data) Restore(ctx context.Context, dir string, o RestoreOptions, stdout, stderr io.Writer) (err error) {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -408,12 +400,12 @@ func (o *RestoreOptions) choose(exported []string) (chosen []string, err error) 
 
 // restoredPart is a checked import, and the part that it replaces.
 type restoredPart struct {
-	tenantPart
-	from *Options
+	part
+	from *importer.Options
 }
 
 // restoreParts imports the parts. With replace, it first deletes the tenant's points in each.
-func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) error {
+func (s *session) restoreParts(replace bool, parts ...restoredPart) error {
 	advice := "add --replace"
 	if replace {
 		advice = "repeat the command"
@@ -427,13 +419,13 @@ func (s *tenantSession) restoreParts(replace bool, parts ...restoredPart) error 
 	return nil
 }
 
-func (s *tenantSession) restorePart(p restoredPart, replace bool) error {
+func (s *session) restorePart(p restoredPart, replace bool) error {
 	if replace {
-		if err := s.deletePoints(p.tenantPart); err != nil {
+		if err := s.deletePoints(p.part); err != nil {
 			return err
 		}
 	}
-	return p.from.importTable(&session{Ctx: s.Ctx, Stdout: s.Stdout, Stderr: io.Discard})
+	return p.from.Restore(s.Ctx, s.Stdout, io.Discard)
 }
 
 // restoreBatch is the number of points in a request of a restore.
@@ -441,15 +433,14 @@ const restoreBatch = 256
 
 // importOf returns the import that restores a collection. It writes in the order of the file, so a
 // point in a tenant's own key replaces its older version from the shared key.
-func (s *tenantSession) importOf(dir, collection string) *Options {
-	return &Options{
+func (s *session) importOf(dir, collection string) *importer.Options {
+	return &importer.Options{
 		Files:       []string{filepath.Join(dir, collection+collectionSuffix)},
 		Collection:  api.OfTenant(collection, s.Name),
 		Client:      s.Client,
 		Create:      true,
 		Batch:       restoreBatch,
 		Concurrency: 1,
-		restores:    true,
 	}
 }
 
@@ -479,13 +470,13 @@ func readManifest(dir, tenant string) (m manifest, err error) {
 
 // prepareRestore reads a whole file and compares it with its collection, so that nothing is deleted
 // for a file that does not fit.
-func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p restoredPart, err error) {
-	p.tenantPart, err = s.partOf(collection)
+func (s *session) prepareRestore(dir, collection string, replace bool) (p restoredPart, err error) {
+	p.part, err = s.partOf(collection)
 	if err != nil && client.StatusOf(err) != http.StatusNotFound { // the restore creates a missing one
 		return p, err
 	}
 
-	n, err := s.count(p.tenantPart)
+	n, err := s.count(p.part)
 	if err != nil {
 		return p, err
 	}
@@ -501,15 +492,15 @@ func (s *tenantSession) prepareRestore(dir, collection string, replace bool) (p 
 
 	dry := *p.from
 	dry.DryRun = true
-	if err := dry.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: s.Stderr}); err != nil {
+	if err := dry.Restore(s.Ctx, io.Discard, s.Stderr); err != nil {
 		return p, err
 	}
-	return p, s.checkIDsFree(p.tenantPart, p.from.Files)
+	return p, s.checkIDsFree(p.part, p.from.Files)
 }
 
 // checkIDsFree returns an error if the tenant will share its ids with others, and one of them has
 // an id of the files.
-func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
+func (s *session) checkIDsFree(p part, files []string) error {
 	shared := api.ShardKey{Name: api.SharedShardKey}
 	keyed := len(p.keys) > 0
 	hasSharedPlace := !keyed || slices.Contains(p.keys, shared)
@@ -525,7 +516,7 @@ func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
 	defer t.Close()
 
 	exported, _ := t.Settings() // the dry run has reported the error
-	getsKeyBack := keyed && exported != nil && ownKey(exported.Keys, s.Name) >= 0
+	getsKeyBack := keyed && exported != nil && transfer.OwnKey(exported.Keys, s.Name) >= 0
 	if getsKeyBack {
 		return nil
 	}
@@ -538,7 +529,7 @@ func (s *tenantSession) checkIDsFree(p tenantPart, files []string) error {
 
 		r := api.CountRequest{Filter: &api.Filter{Must: []api.Condition{{HasID: &ids}}, MustNot: p.filter.Must}}
 		if keyed {
-			r.ShardKeys = onlyKey(shared)
+			r.ShardKeys = transfer.OnlyKey(shared)
 		}
 		taken, err := s.server.Points().Count(s.Ctx, p.collection, r)
 		if err != nil {

@@ -1,4 +1,4 @@
-package importer
+package transfer
 
 import (
 	"io"
@@ -14,7 +14,7 @@ func TestExportAwaitsPendingWrites(t *testing.T) {
 		first, second, later := api.PendingWrite{OperationID: 1}, api.PendingWrite{OperationID: 2}, api.PendingWrite{OperationID: 3}
 		pending := [][]api.PendingWrite{{first, second}, {second, later}, {later}, nil}
 		reads := 0
-		info, err := afterPendingWrites(t.Context(), io.Discard, func() (api.CollectionInfo, error) {
+		info, err := AfterPendingWrites(t.Context(), io.Discard, func() (api.CollectionInfo, error) {
 			reads++
 			return api.CollectionInfo{Points: reads, PendingWrites: pending[reads-1]}, nil
 		})

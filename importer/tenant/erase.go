@@ -1,4 +1,4 @@
-package importer
+package tenant
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/importer/internal/transfer"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/terminal"
 )
@@ -32,7 +33,7 @@ const (
 //
 // Unfinished tasks are cancelled, so they undo their work. If moved is true, they go on at another
 // server, and undo nothing.
-func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer) error {
+func (t *Data) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -70,7 +71,7 @@ func (t *Tenant) Erase(ctx context.Context, moved bool, stdout, stderr io.Writer
 }
 
 // Preview prints what Erase would delete and cancel, and changes nothing.
-func (t *Tenant) Preview(ctx context.Context, stdout, stderr io.Writer) error {
+func (t *Data) Preview(ctx context.Context, stdout, stderr io.Writer) error {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -120,7 +121,7 @@ func (t *Tenant) Preview(ctx context.Context, stdout, stderr io.Writer) error {
 type holdings struct{ points, tasks, unfinished, states, schedules, examples int }
 
 // countHoldings adds what the tenant has in a team.
-func (s *tenantSession) countHoldings(server *client.Client, sum *holdings) error {
+func (s *session) countHoldings(server *client.Client, sum *holdings) error {
 	own, err := s.ownTasks(server.Tasks())
 	if err != nil {
 		return err
@@ -153,7 +154,7 @@ func (s *tenantSession) countHoldings(server *client.Client, sum *holdings) erro
 }
 
 // countStates returns the number of the tenant's states in a team.
-func (s *tenantSession) countStates(server *client.Client) (n int, err error) {
+func (s *session) countStates(server *client.Client) (n int, err error) {
 	err = s.eachStatePage(server, func(page []api.State) error {
 		n += len(page)
 		return nil
@@ -162,7 +163,7 @@ func (s *tenantSession) countStates(server *client.Client) (n int, err error) {
 }
 
 // eraseQuota removes the tenant's own quota, which has its name.
-func (s *tenantSession) eraseQuota() error {
+func (s *session) eraseQuota() error {
 	info, err := s.server.Tenant(s.Ctx, s.Name)
 	if err != nil || info.OwnQuota == (api.Quota{}) {
 		return err
@@ -174,12 +175,12 @@ func (s *tenantSession) eraseQuota() error {
 	return nil
 }
 
-func (s *tenantSession) deleted(what string) {
+func (s *session) deleted(what string) {
 	s.found = true
 	fmt.Fprintln(s.Stdout, what, "deleted")
 }
 
-func (s *tenantSession) eraseSchedules(server *client.Client) error {
+func (s *session) eraseSchedules(server *client.Client) error {
 	schedules, err := s.ownSchedules(server)
 	for i := 0; i < len(schedules) && err == nil; i++ {
 		one := &schedules[i]
@@ -192,7 +193,7 @@ func (s *tenantSession) eraseSchedules(server *client.Client) error {
 
 // eraseAllTasks deletes the tenant's schedules, tasks, states and examples in all teams, and the
 // tasks that find facts in its conversations.
-func (s *tenantSession) eraseAllTasks(moved bool) error {
+func (s *session) eraseAllTasks(moved bool) error {
 	schedulers, err := s.schedulers()
 	if err != nil {
 		return err
@@ -236,7 +237,7 @@ func (s *tenantSession) eraseAllTasks(moved bool) error {
 }
 
 // eraseUntilGone repeats eraseTasks until no task is left.
-func (s *tenantSession) eraseUntilGone(tasks api.Tasks, moved bool) (total int, _ error) {
+func (s *session) eraseUntilGone(tasks api.Tasks, moved bool) (total int, _ error) {
 	began := time.Now()
 	for first := true; ; first = false {
 		deleted, left, err := s.eraseTasks(tasks, moved, time.Since(began) < othersWaitMax)
@@ -257,7 +258,7 @@ func (s *tenantSession) eraseUntilGone(tasks api.Tasks, moved bool) (total int, 
 }
 
 // eraseResults erases what the tasks of others have got from the tenant's tasks.
-func (s *tenantSession) eraseResults(tasks api.Tasks) error {
+func (s *session) eraseResults(tasks api.Tasks) error {
 	erase := func(statuses ...api.TaskStatus) (int, error) {
 		return tasks.Change(s.Ctx, api.TaskChange{Select: api.TaskScroll{Status: statuses}, AllQueues: true, Action: api.EraseResults,
 			ResultsOf: s.Name})
@@ -291,7 +292,7 @@ type leftTasks struct {
 
 // ownTasks returns the filter for the tenant's tasks, and for the tasks that learn from its
 // conversations. These may name a collection that no longer exists.
-func (s *tenantSession) ownTasks(tasks api.Tasks) (*api.Filter, error) {
+func (s *session) ownTasks(tasks api.Tasks) (*api.Filter, error) {
 	own, learning := &api.Filter{Should: api.TenantTasks(s.Name).Must}, api.FieldIs("queue", api.LearningQueue)
 	seen := map[string]bool{}
 	return own, s.eachTask(tasks, learning, func(t *api.Task) error {
@@ -311,7 +312,7 @@ func (s *tenantSession) ownTasks(tasks api.Tasks) (*api.Filter, error) {
 
 // ownConversations returns the conditions for the tasks that learn from the tenant's conversations
 // under the name of a collection. It returns none if this name cannot have any.
-func (s *tenantSession) ownConversations(collection string) []api.Condition {
+func (s *session) ownConversations(collection string) []api.Condition {
 	named := api.FieldIs("payload.collection", collection).Must
 	if _, tenant, ofTenant := api.SplitTenant(collection); ofTenant {
 		if tenant != s.Name {
@@ -333,12 +334,12 @@ func (s *tenantSession) ownConversations(collection string) []api.Condition {
 // if its first task is the tenant's. Other runs may have the tasks of many tenants.
 //
 // If patient is false, it leaves the unfinished tasks of others in the tenant's runs behind.
-func (s *tenantSession) eraseTasks(tasks api.Tasks, moved, patient bool) (deleted int, left leftTasks, err error) {
+func (s *session) eraseTasks(tasks api.Tasks, moved, patient bool) (deleted int, left leftTasks, err error) {
 	own, err := s.ownTasks(tasks)
 	if err != nil {
 		return 0, left, err
 	}
-	e := taskErasure{tenantSession: s, tasks: tasks, stop: api.CancelTasks}
+	e := taskErasure{session: s, tasks: tasks, stop: api.CancelTasks}
 	if moved {
 		e.stop = api.AbandonTasks
 	}
@@ -380,7 +381,7 @@ func (s *tenantSession) eraseTasks(tasks api.Tasks, moved, patient bool) (delete
 
 // taskErasure is a call of eraseTasks.
 type taskErasure struct {
-	*tenantSession
+	*session
 	tasks api.Tasks
 	stop  api.TaskAction
 }
@@ -420,7 +421,7 @@ func (e taskErasure) stopRuns(first *api.Filter, patient bool) (deleted int, err
 }
 
 // leftOf counts the tasks that match a filter.
-func (s *tenantSession) leftOf(tasks api.Tasks, f *api.Filter) (left leftTasks, err error) {
+func (s *session) leftOf(tasks api.Tasks, f *api.Filter) (left leftTasks, err error) {
 	err = s.eachTask(tasks, f, func(t *api.Task) error { // a count is refused among many tasks
 		left.count, left.example = left.count+1, t.ID
 		return nil
@@ -430,7 +431,7 @@ func (s *tenantSession) leftOf(tasks api.Tasks, f *api.Filter) (left leftTasks, 
 
 // reviewStopped returns the tenant's tasks that have not ended yet. It warns once of each that has
 // ended without undoing its work, because nothing will show that after the erasure.
-func (s *tenantSession) reviewStopped(tasks api.Tasks, own *api.Filter) (left leftTasks, err error) {
+func (s *session) reviewStopped(tasks api.Tasks, own *api.Filter) (left leftTasks, err error) {
 	stopped := &api.Filter{Must: []api.Condition{{Filter: own}}, MustNot: api.FieldIs("status", api.TaskCompleted.String()).Must}
 	err = s.eachTask(tasks, stopped, func(t *api.Task) error {
 		switch {
@@ -446,7 +447,7 @@ func (s *tenantSession) reviewStopped(tasks api.Tasks, own *api.Filter) (left le
 }
 
 // erasePart deletes the tenant's shard key, and its points in all other keys.
-func (s *tenantSession) erasePart(p tenantPart) error {
+func (s *session) erasePart(p part) error {
 	if p.own != nil {
 		if err := s.server.Collections().DeleteShardKey(s.Ctx, p.collection, *p.own); err != nil {
 			return err
@@ -458,7 +459,7 @@ func (s *tenantSession) erasePart(p tenantPart) error {
 }
 
 // deletePoints deletes the tenant's points in all keys.
-func (s *tenantSession) deletePoints(p tenantPart) error {
+func (s *session) deletePoints(p part) error {
 	n, err := s.count(p)
 	if err != nil || n == 0 {
 		return err
@@ -466,7 +467,7 @@ func (s *tenantSession) deletePoints(p tenantPart) error {
 	everything := &api.Filter{MustNot: []api.Condition{{HasID: &[]api.PointID{}}}}
 	ops := api.DeleteMatching(cmp.Or(p.filter, everything))
 	if p.filter == nil {
-		ops[0].ShardKeys = onlyKey(*p.own)
+		ops[0].ShardKeys = transfer.OnlyKey(*p.own)
 	} else if len(p.keys) > 0 {
 		ops[0].ShardKeys = &api.ShardSelector{Keys: p.keys}
 	}
@@ -478,10 +479,10 @@ func (s *tenantSession) deletePoints(p tenantPart) error {
 }
 
 // awaitWrite makes a write by filter, and waits for its end even if that outlasts the request.
-func (s *tenantSession) awaitWrite(collection string, ops []api.Operation) error {
+func (s *session) awaitWrite(collection string, ops []api.Operation) error {
 	_, err := s.server.Points().Write(s.Ctx, collection, ops, api.WriteOptions{})
 	if api.CodeOf(err) == api.CodeWritePending {
-		_, err = afterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, collection) })
+		_, err = transfer.AfterPendingWrites(s.Ctx, s.Stderr, func() (api.CollectionInfo, error) { return s.server.Collections().Info(s.Ctx, collection) })
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package importer
+package tenant
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ var scratchName = regexp.MustCompile(`^restoring-[0-9a-f]{16}$`)
 
 // ReplacePart resets the tenant's points in a collection to an earlier copy. load must
 // create that copy of the whole collection under the given name. ReplacePart deletes it again.
-func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
+func (t *Data) ReplacePart(ctx context.Context, collection string, load func(as string) error, stdout, stderr io.Writer) (err error) {
 	s, err := t.begin(ctx, stdout, stderr)
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (t *Tenant) ReplacePart(ctx context.Context, collection string, load func(a
 
 // checkPresent returns an error if a restored copy does not know the tenant. A misspelt name must
 // not look like a success.
-func (s *tenantSession) checkPresent(scratch string) error {
+func (s *session) checkPresent(scratch string) error {
 	p, err := s.partOf(scratch)
 	if err != nil {
 		return err
@@ -70,7 +70,7 @@ func (s *tenantSession) checkPresent(scratch string) error {
 
 // exportFromScratch lets load create a scratch collection. It returns a temporary folder that has
 // the tenant's points from there, as the export of the given collection.
-func (s *tenantSession) exportFromScratch(collection string, load func(as string) error) (dir string, err error) {
+func (s *session) exportFromScratch(collection string, load func(as string) error) (dir string, err error) {
 	// If the command is killed, the next one deletes the copy that it has left.
 	name := fmt.Sprintf("restoring-%.8x", sha256.Sum256([]byte(api.OfTenant(collection, s.Name))))
 	remove := func() error {
@@ -97,7 +97,7 @@ func (s *tenantSession) exportFromScratch(collection string, load func(as string
 	return dir, s.exportOf(p, dir, collection).Run(s.Ctx, io.Discard, s.Stderr)
 }
 
-func (s *tenantSession) removeFolders() (err error) {
+func (s *session) removeFolders() (err error) {
 	for _, dir := range s.folders {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
@@ -106,7 +106,7 @@ func (s *tenantSession) removeFolders() (err error) {
 
 // withPresentModels returns a folder with a collection's export whose vectors come from the present
 // models of the collection. That is dir, or a temporary copy.
-func (s *tenantSession) withPresentModels(dir, collection string) (string, error) {
+func (s *session) withPresentModels(dir, collection string) (string, error) {
 	load := s.importOf(dir, collection)
 	changes, err := s.modelChanges(load.Files, collection)
 	if err != nil || len(changes) == 0 {
@@ -114,7 +114,7 @@ func (s *tenantSession) withPresentModels(dir, collection string) (string, error
 	}
 	return s.exportFromScratch(collection, func(scratch string) error {
 		load.Collection = api.OfTenant(scratch, s.Name)
-		if err := load.importTable(&session{Ctx: s.Ctx, Stdout: io.Discard, Stderr: io.Discard}); err != nil {
+		if err := load.Restore(s.Ctx, io.Discard, io.Discard); err != nil {
 			return err
 		}
 		for _, c := range changes {
@@ -128,7 +128,7 @@ func (s *tenantSession) withPresentModels(dir, collection string) (string, error
 }
 
 // modelChanges returns the changes that give an export the models of its collection, if any.
-func (s *tenantSession) modelChanges(files []string, collection string) (changes []api.ModelChange, _ error) {
+func (s *session) modelChanges(files []string, collection string) (changes []api.ModelChange, _ error) {
 	info, err := s.server.CollectionWithFingerprints(s.Ctx, collection)
 	if client.StatusOf(err) == http.StatusNotFound {
 		return nil, nil
@@ -172,7 +172,7 @@ func settingsOf(files []string) (*table.Settings, error) {
 
 // checkTextFields returns an error if a text field is for a vector that none of the exported
 // collections has.
-func (s *tenantSession) checkTextFields(dir string, collections ...string) error {
+func (s *session) checkTextFields(dir string, collections ...string) error {
 	vectors := api.VectorsParams{}
 	for _, name := range collections {
 		exported, err := settingsOf(s.importOf(dir, name).Files)
@@ -191,7 +191,7 @@ func (s *tenantSession) checkTextFields(dir string, collections ...string) error
 }
 
 // changeModel changes a model of a scratch collection, and waits for the end.
-func (s *tenantSession) changeModel(scratch string, c api.ModelChange) error {
+func (s *session) changeModel(scratch string, c api.ModelChange) error {
 	if err := s.server.Collections().ChangeModel(s.Ctx, scratch, c); err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ var examplePoint = regexp.MustCompile(`, such as [0-9a-f-]+`)
 func awaitModel(ctx context.Context, stderr io.Writer, textField string, read func() (api.CollectionInfo, error)) error {
 	bar := terminal.NewProgress(stderr)
 	defer bar.Clear()
-	for embedded, working := 0, time.Now(); service.Sleep(ctx, waitPollInterval) == nil; {
+	for embedded, working := 0, time.Now(); service.Sleep(ctx, transfer.PollInterval) == nil; {
 		info, err := read()
 		switch p := info.ModelChange; {
 		case err != nil || p == nil:
@@ -230,7 +230,7 @@ func awaitModel(ctx context.Context, stderr io.Writer, textField string, read fu
 		case info.Problem == "" || p.Embedded != embedded:
 			embedded, working = p.Embedded, time.Now()
 			bar.Show(fmt.Sprintf("%d of %d points embedded", p.Embedded, p.Points))
-		case time.Since(working) >= blockedWaitMax:
+		case time.Since(working) >= transfer.BlockedWaitMax:
 			return fmt.Errorf("the texts cannot be embedded: %s", info.Problem)
 		}
 	}

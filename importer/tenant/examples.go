@@ -1,4 +1,4 @@
-package importer
+package tenant
 
 import (
 	"fmt"
@@ -13,7 +13,7 @@ import (
 // tasks, and keep their texts.
 
 // ownExamples returns the tenant's examples in a queue, the oldest first.
-func (s *tenantSession) ownExamples(server *client.Client, queue string) ([]api.RoutingExample, error) {
+func (s *session) ownExamples(server *client.Client, queue string) ([]api.RoutingExample, error) {
 	all, err := server.Router().Examples(s.Ctx, queue, 0)
 	if err != nil && api.CodeOf(err) != api.CodeQueueNotFound { // it may just have been deleted
 		return nil, fmt.Errorf("queue %q: %w", queue, err)
@@ -24,7 +24,7 @@ func (s *tenantSession) ownExamples(server *client.Client, queue string) ([]api.
 }
 
 // countExamples returns the number of the tenant's examples in all queues of a team.
-func (s *tenantSession) countExamples(server *client.Client) (n int, err error) {
+func (s *session) countExamples(server *client.Client) (n int, err error) {
 	queues, err := server.Queues().List(s.Ctx)
 	if err != nil {
 		return 0, err
@@ -41,7 +41,7 @@ func (s *tenantSession) countExamples(server *client.Client) (n int, err error) 
 }
 
 // eraseExamples removes the tenant's examples from all queues of a team.
-func (s *tenantSession) eraseExamples(server *client.Client) error {
+func (s *session) eraseExamples(server *client.Client) error {
 	queues, err := server.Queues().List(s.Ctx)
 	if err != nil {
 		return err
@@ -81,7 +81,7 @@ func (q *exportedQueue) restorableExamples() []api.RoutingExample {
 
 // checkExamples returns an error if a server would refuse the examples of a queue, or if one of
 // them belongs to another tenant.
-func (s *tenantSession) checkExamples(q *exportedQueue) error {
+func (s *session) checkExamples(q *exportedQueue) error {
 	for some := range slices.Chunk(q.restorableExamples(), api.MaxTaskBatch) {
 		if err := api.CheckRestoredExamples(some); err != nil {
 			return err
