@@ -203,7 +203,7 @@ func (s *Store) Sync() error {
 	defer s.users.leave()
 	err := s.failure()
 	if err == nil {
-		err = s.db.LogData(nil, pebble.Sync)
+		err = s.db.LogData(nil, pebble.Sync) // an empty batch would sync nothing
 	}
 	if err == nil {
 		err = s.failure()

@@ -82,7 +82,8 @@ func eachStem(word string, first rune, env *snowballstem.Env, yield func(string)
 			continue
 		}
 		if of.language != "" {
-			env.SetCurrent(strings.ReplaceAll(word, "ё", "е")) // most writers leave out the dots
+			// Most writers leave out the dots, and this port of Snowball does not take ё for a vowel.
+			env.SetCurrent(strings.ReplaceAll(word, "ё", "е"))
 			stemmers[of.language](env)
 			return yield(env.Current())
 		}

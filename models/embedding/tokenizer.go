@@ -136,7 +136,7 @@ func (c tokenizerConfig) openVocabulary(f folder) (tokenizer, error) {
 func (c tokenizerConfig) fromVocabulary(vocabulary string) (tokenizer, error) {
 	w, rows := &wordPiece{spelling: c.spelling}, 0
 	for line := range strings.Lines(vocabulary) {
-		w.add(strings.TrimRight(line, "\r\n"), uint32(rows))
+		w.add(strings.TrimRight(line, "\r\n"), uint32(rows)) // some pieces of LaBSE end in a no-break space
 		rows++
 	}
 	required := []tokenText{cmp.Or(c.first, "[CLS]"), cmp.Or(c.last, "[SEP]"), cmp.Or(c.unknown, "[UNK]")}

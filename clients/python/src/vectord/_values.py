@@ -73,7 +73,7 @@ def _decoder(wanted: Any) -> Decode:
 
 def _with_defaults(value: Any) -> Any:
     """Sets the fields that decoded dataclasses only inherit from their classes. msgspec would leave
-    them out of JSON. See findings/msgspec-drops-defaults-of-decoded-dataclasses.sh."""
+    them out of JSON, because its encoder writes only the attributes of the instance."""
     for part in _parts(value):
         if dataclasses.is_dataclass(type(part)):
             for name, field in (fields_of(part) or {}).items():
