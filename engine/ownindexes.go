@@ -35,8 +35,8 @@ var memoryIndexes = []payloadIndex{
 }
 
 // memoryIndexesOf returns the payload indexes that the memories of a collection should have, with
-// keyword indexes on further paths. If one of the scope fields already has an index, the other scope
-// fields get none.
+// keyword indexes on further paths. If one of the scope fields already has an index, the other
+// scope fields get none.
 func memoryIndexesOf(col *catalog.Collection, keywords ...string) []payloadIndex {
 	var wanted []payloadIndex
 	for _, key := range (api.MemoryScope{}).Keys() {

@@ -11,7 +11,8 @@ import (
 
 // The number of pending writes is limited, because every later write tests their filters. A write
 // that finds no room waits for it. The tenants of a collection take turns, and only the write whose
-// turn it is proposes its command. So thousands of waiting writes do not fill the log with refusals.
+// turn it is proposes its command. So thousands of waiting writes do not fill the log with
+// refusals.
 
 const (
 	// pendingMax and pendingBytesMax bound the pending writes of all collections of a DB, which

@@ -13,7 +13,7 @@ import (
 )
 
 func TestAwaitModel(t *testing.T) {
-	// Each number of embedded points lasts for two thirds of transfer.BlockedWaitMax. Then the change ends.
+	// Each number of embedded points lasts for two thirds of BlockedWaitMax. Then the change ends.
 	f := func(want, problem string, embedded ...int) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {

@@ -58,7 +58,8 @@ type State interface {
 	Checkpoint(dir string) error
 }
 
-// LogStore stores the group's log, term and vote. Get returns logstore.ErrNotFound for a missing key.
+// LogStore stores the group's log, term and vote. Get returns logstore.ErrNotFound for a missing
+// key.
 type LogStore interface {
 	raft.LogStore
 	raft.StableStore
