@@ -203,6 +203,8 @@ mutants: ## Break the promises of a cluster one at a time, and see that a test n
 
 .PHONY: keep-format
 keep-format: ## Keep data as this version writes them for the tests of later ones: make keep-format VERSION=0.2.0
+	tools/test-clients install
+	cd clients/typescript && npx --no-install tsc
 	FORMAT_NAME=$(VERSION) $(GO) test -count=1 -run TestWriteFormat ./node
 
 .PHONY: test-versions

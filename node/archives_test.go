@@ -4,6 +4,8 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"context"
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -12,37 +14,39 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
+	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/daemon"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
+	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/replication/raftgroup"
 	"github.com/vectord/vectord/replication/transport"
 	"github.com/vectord/vectord/storage"
-	"github.com/vectord/vectord/test/testserver"
 )
 
 // Each archive in testdata/formats has what a released program has made of the scripts beside it:
-// a data directory, a backup, a snapshot of all collections, and a manifest. Archives with the
-// prefix member- come from a cluster with one node, so their data directory has a Raft log too.
+// the data directories of a server, a cluster or a ledger, a backup, a snapshot of all collections,
+// and a manifest.
 //
 // If a change makes these tests fail, it breaks the data of users. Never write an archive again
 // with another program.
 const (
-	formatsDir       = "testdata/formats"
-	releaseCandidate = formatsDir + "/server-7aebcdca.tar.gz"
-	memberPrefix     = "member-"
-	clusterSecret    = "the secret of all archives"
-	webhookURL       = "http://127.0.0.1:1/"
+	formatsDir        = "testdata/formats"
+	releaseCandidate  = formatsDir + "/server-7aebcdca.tar.gz"
+	candidateExamples = formatsDir + "/server-7aebcdca-examples.tar.gz"
+	clusterSecret     = "the secret of all archives"
+	webhookURL        = "http://127.0.0.1:1/"
 
 	archivedData     = "data"
 	archivedBackup   = "backup"
@@ -55,9 +59,12 @@ var discard = slog.New(slog.DiscardHandler)
 // manifest says what a server must do with the data of an archive.
 type manifest struct {
 	Time      time.Time         `json:"time"`      // when the data were complete
-	Variables map[string]string `json:"variables"` // that write.txt has set
-	Reads     []exchange        `json:"reads"`     // read.txt, with the responses of the program
-	Continued []exchange        `json:"continued"` // continue.txt
+	Variables map[string]string `json:"variables"` // that the scripts have set
+	Reads     []exchange        `json:"reads"`     // the sections "read", with the responses of the program
+	Continued []exchange        `json:"continued"` // the sections "continue"
+
+	Peers   []string `json:"peers,omitempty"`   // the addresses that the nodes of a cluster had
+	Members int      `json:"members,omitempty"` // of a ledger
 }
 
 // TestEarlierFormats reads everything in each archive, and then continues to work with it.
@@ -69,26 +76,49 @@ func TestEarlierFormats(t *testing.T) {
 	}
 
 	for _, name := range archives {
-		t.Run(filepath.Base(name)+"/data", func(t *testing.T) {
-			t.Parallel()
-			a := extractArchive(t, name)
-			a.member = strings.HasPrefix(filepath.Base(name), memberPrefix)
-			a.readAndContinue(a.path(archivedData))
-		})
-		t.Run(filepath.Base(name)+"/backup", func(t *testing.T) {
-			t.Parallel()
-			a := extractArchive(t, name)
-			a.readAndContinue(a.restoreBackup())
-		})
-		t.Run(filepath.Base(name)+"/snapshot", func(t *testing.T) {
-			t.Parallel()
-			a := extractArchive(t, name)
-			s, _ := a.start(a.restoreSnapshot())
-			s.ignored = append(s.ignored, "version") // a recovery lowers the versions of points
-			notInSnapshot := func(e exchange) bool { return !strings.HasPrefix(e.Path, "/collections") }
-			s.run(slices.DeleteFunc(a.Reads, notInSnapshot))
-		})
+		f := func(part string, test func(*archive)) {
+			t.Run(filepath.Base(name)+"/"+part, func(t *testing.T) {
+				t.Parallel()
+				test(extractArchive(t, name))
+			})
+		}
+		kind, _, _ := strings.Cut(filepath.Base(name), "-")
+
+		f("data", func(a *archive) { a.readAndContinue(a.dataDirs()...) })
+		if kind != kindLedger {
+			f("backup", func(a *archive) { a.readAndContinue(a.restoreBackup()) })
+		}
+		if kind == kindCluster {
+			f("data before the version rises", func(a *archive) {
+				a.keepVersion = true
+				a.readAndContinue(a.dataDirs()...)
+			})
+		}
+		if kind == kindServer {
+			f("snapshot", (*archive).readSnapshot)
+		}
 	}
+}
+
+func (a *archive) readAndContinue(dirs ...string) {
+	expectUndamaged(a.t, dirs...)
+
+	sessions, stop := a.start(dirs...)
+	for _, s := range sessions {
+		s.run(a.Reads)
+	}
+	sessions[len(sessions)-1].run(a.Continued)
+	stop()
+
+	expectUndamaged(a.t, dirs...)
+}
+
+func (a *archive) readSnapshot() {
+	sessions, _ := a.start(a.restoreSnapshot())
+	s := sessions[0]
+	s.ignored = append(s.ignored, "version") // a recovery lowers the versions of points
+	notInSnapshot := func(e exchange) bool { return !strings.HasPrefix(e.Path, "/collections") }
+	s.run(slices.DeleteFunc(a.Reads, notInSnapshot))
 }
 
 // TestEarlierStopwords opens text indexes whose stop words have changed since the release
@@ -96,11 +126,11 @@ func TestEarlierFormats(t *testing.T) {
 func TestEarlierStopwords(t *testing.T) {
 	t.Parallel()
 	a := extractArchive(t, releaseCandidate)
-	script := readScript(t, "stopwords.txt")
+	script := readScripts(t, "continue", "stopwords")
 
 	for _, dir := range []string{a.path(archivedData), a.restoreBackup(), a.restoreSnapshot()} {
-		s, stop := a.start(dir)
-		s.run(script)
+		sessions, stop := a.start(dir)
+		sessions[0].run(script)
 		stop()
 		expectUndamaged(t, dir)
 	}
@@ -217,11 +247,13 @@ func describeFiles(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-func expectUndamaged(t *testing.T, dir string) {
+func expectUndamaged(t *testing.T, dirs ...string) {
 	t.Helper()
-	report, err := node.Check(t.Context(), dir, discard, nil)
-	if err != nil || report.ProblemCount > 0 {
-		t.Errorf("Check reports %v, %v", report.Problems, err)
+	for _, dir := range dirs {
+		report, err := node.Check(t.Context(), dir, discard, nil)
+		if err != nil || report.ProblemCount > 0 {
+			t.Errorf("Check reports %v, %v", report.Problems, err)
+		}
 	}
 }
 
@@ -232,45 +264,115 @@ func clusterOfOne() *node.Cluster {
 // archive is an extracted archive.
 type archive struct {
 	manifest
-	t         *testing.T
-	dir       string
-	member    bool // start the node as the member of a cluster
-	extracted time.Time
+	t           *testing.T
+	dir         string
+	extracted   time.Time
+	keepVersion bool // a cluster does not activate the newest version of commands
 }
 
 func (a *archive) path(name string) string { return filepath.Join(a.dir, name) }
+
+// dataDirs returns the data directories of all servers.
+func (a *archive) dataDirs() []string {
+	dirs := []string{a.path(archivedData)}
+	for i := 1; i < max(len(a.Peers), a.Members); i++ {
+		dirs = append(dirs, a.path(fmt.Sprint(archivedData, i)))
+	}
+	return dirs
+}
+
+// keyFile returns the file with the key of a ledger's member.
+func (a *archive) keyFile(member int) string { return a.path(fmt.Sprint("key", member)) }
 
 // config returns the configuration of a node whose clock continues at the time of the archive. So
 // no lease, task or idempotency record has expired, however old the archive is.
 func (a *archive) config(dir string) node.Config {
 	c := node.Config{DataDir: dir, Logger: discard, WebhookURLs: []string{webhookURL}}
-	c.SetMachineClock(func() time.Time { return a.Time.Add(time.Since(a.extracted)) })
-	if a.member {
-		c.Cluster = clusterOfOne()
+	begin := a.Time
+	c.SetMachineClock(func() time.Time { return begin.Add(time.Since(a.extracted)) })
+	return c
+}
+
+// clusterOf returns the settings of a node. The nodes keep the addresses that they had, and the map
+// has the free addresses that stand for these.
+func (a *archive) clusterOf(i int, free map[string]string) *node.Cluster {
+	c := &node.Cluster{Listen: free[a.Peers[i]], Advertise: a.Peers[i], UpgradeWait: time.Millisecond,
+		Security: transport.Security{Secret: clusterSecret}}
+	if a.keepVersion {
+		c.UpgradeWait = time.Hour
+	}
+	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", free[address])
 	}
 	return c
 }
 
-func (a *archive) start(dir string) (s *session, stop func()) {
-	d, err := daemon.Start(daemon.Config{Node: a.config(dir), HTTP: "127.0.0.1:0"})
-	testutil.Must(a.t, err)
-	stop = sync.OnceFunc(func() { testutil.Must(a.t, d.Close()) })
-	a.t.Cleanup(stop)
+// newLedger gives free addresses to the members of a ledger. It returns the file that lists them.
+func (a *archive) newLedger() (file string) {
+	var lines strings.Builder
+	for i := range a.Members {
+		key, err := ledger.ReadKey(a.keyFile(i))
+		testutil.Must(a.t, err)
+		fmt.Fprintln(&lines, ledger.Member{Address: testutil.Address(a.t), Key: key.Public().(ed25519.PublicKey)})
+	}
 
-	s = newSession(a.t, d.URL(), maps.Clone(a.Variables))
-	s.run([]exchange{{Method: "GET", Path: "/servingz", Until: "ready"}})
-	return s, stop
+	file = filepath.Join(a.t.TempDir(), "members")
+	testutil.Must(a.t, os.WriteFile(file, []byte(lines.String()), 0o600))
+	return file
 }
 
-func (a *archive) readAndContinue(dir string) {
-	expectUndamaged(a.t, dir)
+// configs returns the configurations of the servers with these data directories.
+func (a *archive) configs(dirs []string) (configs []node.Config) {
+	free := map[string]string{}
+	for _, peer := range a.Peers {
+		free[peer] = testutil.Address(a.t)
+	}
+	members := a.newLedger()
 
-	s, stop := a.start(dir)
-	s.run(a.Reads)
-	s.run(a.Continued)
-	stop()
+	for i, dir := range dirs {
+		c := a.config(dir)
+		if len(a.Peers) > 0 {
+			c.Cluster = a.clusterOf(i, free)
+			c.Cluster.Join = a.Peers[:i]
+		}
+		if a.Members > 0 {
+			group, err := ledger.ReadMembers(members)
+			testutil.Must(a.t, err)
+			key, err := ledger.ReadKey(a.keyFile(i))
+			testutil.Must(a.t, err)
+			c.Ledger = &node.Ledger{Group: group, Key: key}
+		}
+		configs = append(configs, c)
+	}
+	return configs
+}
 
-	expectUndamaged(a.t, dir)
+// start starts a server for each data directory, and returns when all serve.
+func (a *archive) start(dirs ...string) (sessions []*session, stop func()) {
+	var daemons []*daemon.Daemon
+	stop = sync.OnceFunc(func() {
+		var closing errgroup.Group
+		for _, d := range daemons {
+			closing.Go(d.Close)
+		}
+		testutil.Must(a.t, closing.Wait())
+	})
+	a.t.Cleanup(stop)
+
+	for _, c := range a.configs(dirs) {
+		d, err := daemon.Start(daemon.Config{Node: c, HTTP: "127.0.0.1:0"})
+		testutil.Must(a.t, err)
+		daemons = append(daemons, d)
+		sessions = append(sessions, newSession(a.t, d.URL(), maps.Clone(a.Variables)))
+	}
+
+	for i, s := range sessions {
+		s.run([]exchange{{Method: "GET", Path: "/readyz", Until: "ready"}})
+		if len(a.Peers) > 0 && !a.keepVersion {
+			testutil.Eventually(a.t, "all logs have the newest version", daemons[i].Node().HasNewestVersion)
+		}
+	}
+	return sessions, stop
 }
 
 func (a *archive) restoreBackup() (dir string) {
@@ -320,83 +422,4 @@ func extractArchive(t *testing.T, name string) *archive {
 	testutil.Must(t, err)
 	testutil.Must(t, json.Unmarshal(text, &a.manifest))
 	return a
-}
-
-// TestWriteFormat creates the archives of a release. `make keep-format` runs it, and passes the
-// name of the release in FORMAT_NAME. TEST_SERVER may name the program.
-func TestWriteFormat(t *testing.T) {
-	name := os.Getenv("FORMAT_NAME")
-	if name == "" {
-		testutil.Inapplicable(t, "makes archives for later versions when FORMAT_NAME is set")
-	}
-	program, err := testserver.Program(t.TempDir())
-	testutil.Must(t, err)
-
-	writeArchive(t, "server-"+name, program, "serve")
-	writeArchive(t, memberPrefix+name, program, "serve",
-		"--cluster-listen", testutil.Address(t), "--cluster-secret", clusterSecret)
-}
-
-func writeArchive(t *testing.T, name string, command ...string) {
-	path := filepath.Join(formatsDir, name+".tar.gz")
-	a := &archive{t: t, dir: t.TempDir()}
-	a.Variables = map[string]string{}
-	dir := t.TempDir()
-
-	writes := readScript(t, "write.txt")
-	if path == releaseCandidate {
-		writes = append(readScript(t, "stopwords-write.txt"), writes...)
-	}
-
-	// The restart moves the first half to tables. The second half stays in the write-ahead log.
-	firstOfTasks := slices.IndexFunc(writes, func(e exchange) bool { return strings.HasPrefix(e.Path, "/queues") })
-	s, stop := a.launch(dir, command)
-	s.run(writes[:firstOfTasks])
-	stop()
-
-	s, stop = a.launch(dir, command)
-	s.run(writes[firstOfTasks:])
-	s.download("/backup", a.path(archivedBackup))
-	s.run([]exchange{{Method: "POST", Path: "/snapshots", Sets: map[string]string{"SNAPSHOT": `"name":"(.*?)"`}}})
-	s.download("/snapshots/$SNAPSHOT", a.path(archivedSnapshot))
-	stop()
-	a.Time = time.Now()
-	testutil.Must(t, os.CopyFS(a.path(archivedData), os.DirFS(dir)))
-
-	s, stop = a.launch(dir, command)
-	s.variables = maps.Clone(a.Variables)
-	a.Reads = s.record(readScript(t, "read.txt"))
-	a.Continued = readScript(t, "continue.txt")
-	s.run(a.Continued)
-	stop()
-
-	a.compress(path)
-}
-
-// launch starts a server as a process of its own.
-func (a *archive) launch(dir string, command []string) (s *session, stop func()) {
-	address := testutil.Address(a.t)
-	flags := []string{"--data-dir", dir, "--http", address, "--grpc=", "--tcp=", "--webhook-urls", webhookURL}
-	process, err := testserver.Launch(a.t.Output(), nil, slices.Concat(command, flags)...)
-	testutil.Must(a.t, err)
-	a.t.Cleanup(process.Kill)
-
-	testutil.Must(a.t, process.AwaitReady(a.t.Context(), "http://"+address))
-	return newSession(a.t, "http://"+address, a.Variables), func() { process.Stop(syscall.SIGTERM) }
-}
-
-func (a *archive) compress(name string) {
-	text, err := json.MarshalIndent(a.manifest, "", " ")
-	testutil.Must(a.t, err)
-	testutil.Must(a.t, os.WriteFile(a.path(archivedManifest), text, 0o600))
-
-	var b bytes.Buffer
-	compressed, err := gzip.NewWriterLevel(&b, gzip.BestCompression)
-	testutil.Must(a.t, err)
-	files := tar.NewWriter(compressed)
-	testutil.Must(a.t, files.AddFS(os.DirFS(a.dir)))
-	testutil.Must(a.t, files.Close())
-	testutil.Must(a.t, compressed.Close())
-
-	testutil.Must(a.t, os.WriteFile(name, b.Bytes(), 0o644))
 }

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,26 +19,38 @@ import (
 
 // exchange is an HTTP request of a script in testdata/formats, with the checks of its response. A
 // line of a script has the method, the path and the body. Indented lines set the other fields.
-// $NAME stands for a variable.
+// $NAME stands for a variable. A line "== NAME" begins a section, see writeArchive.
 type exchange struct {
 	Method string `json:"method"`
 	Path   string `json:"path"`
 	Body   string `json:"body,omitempty"`
 
-	Key   string            `json:"key,omitempty"`   // "key K": the Idempotency-Key
-	Until string            `json:"until,omitempty"` // "until TEXT": repeat until the response has the text
-	Has   []string          `json:"has,omitempty"`   // "has TEXT": the response must have the text
-	Sets  map[string]string `json:"sets,omitempty"`  // "set NAME REGEXP": its group in the response sets a variable
+	Status int               `json:"status,omitempty"` // "status N": the request must be refused
+	Cut    string            `json:"-"`                // "cut PATH TEXT": kill all servers as soon as GET PATH returns the text
+	Key    string            `json:"key,omitempty"`    // "key K": the Idempotency-Key
+	Until  string            `json:"until,omitempty"`  // "until TEXT": repeat until the response has the text
+	Has    []string          `json:"has,omitempty"`    // "has TEXT": the response must have the text
+	Sets   map[string]string `json:"sets,omitempty"`   // "set NAME REGEXP": its group in the response sets a variable
 
 	// Recorded is the response of the program that wrote an archive. Later ones may add fields.
 	Recorded string `json:"recorded,omitempty"`
 }
 
-func readScript(t *testing.T, name string) (script []exchange) {
-	text, err := os.ReadFile(filepath.Join(formatsDir, name))
-	testutil.Must(t, err)
+// readScripts returns the sections with a name from the scripts about some subjects.
+func readScripts(t *testing.T, section string, subjects ...string) (script []exchange) {
+	for _, subject := range subjects {
+		text, err := os.ReadFile(filepath.Join(formatsDir, subject+".txt"))
+		testutil.Must(t, err)
 
-	for line := range strings.Lines(string(text)) {
+		_, rest, _ := strings.Cut(string(text), "\n== "+section+"\n")
+		lines, _, _ := strings.Cut(rest, "\n== ")
+		script = append(script, parseScript(t, lines)...)
+	}
+	return script
+}
+
+func parseScript(t *testing.T, text string) (script []exchange) {
+	for line := range strings.Lines(text) {
 		first, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if first == "" || first == "#" {
 			continue
@@ -51,6 +64,12 @@ func readScript(t *testing.T, name string) (script []exchange) {
 		switch e := &script[len(script)-1]; first {
 		case "key":
 			e.Key = rest
+		case "status":
+			status, err := strconv.Atoi(rest)
+			testutil.Must(t, err)
+			e.Status = status
+		case "cut":
+			e.Cut = rest
 		case "until":
 			e.Until = rest
 		case "has":
@@ -101,7 +120,7 @@ func (s *session) download(path, file string) {
 	testutil.Must(s.t, os.WriteFile(file, []byte(content), 0o600))
 }
 
-// exchange sends a request that must succeed, and checks its response.
+// exchange sends a request, and checks its response.
 func (s *session) exchange(e exchange) (response string) {
 	s.t.Helper()
 	request := fmt.Sprintf("%s %s %s", e.Method, e.Path, e.Body)
@@ -113,7 +132,7 @@ func (s *session) exchange(e exchange) (response string) {
 		}
 		return status == http.StatusOK && strings.Contains(response, e.Until)
 	})
-	if status >= http.StatusMultipleChoices {
+	if status != e.Status && (e.Status != 0 || status >= http.StatusMultipleChoices) {
 		s.t.Fatalf("%s: %d %s", request, status, response)
 	}
 
@@ -139,21 +158,27 @@ func (s *session) exchange(e exchange) (response string) {
 }
 
 func (s *session) send(e exchange) (status int, body string) {
-	request, err := http.NewRequestWithContext(s.t.Context(), e.Method, s.url+s.expand(e.Path), strings.NewReader(s.expand(e.Body)))
-	testutil.Must(s.t, err)
-	request.Header.Set("Content-Type", "application/json")
-	if e.Key != "" {
-		request.Header.Set("Idempotency-Key", e.Key)
-	}
-
-	client := http.Client{Timeout: testutil.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
-	response, err := client.Do(request)
+	response, err := s.do(e)
 	testutil.Must(s.t, err)
 	defer response.Body.Close()
 
 	text, err := io.ReadAll(response.Body)
 	testutil.Must(s.t, err)
 	return response.StatusCode, string(text)
+}
+
+func (s *session) do(e exchange) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(s.t.Context(), e.Method, s.url+s.expand(e.Path), strings.NewReader(s.expand(e.Body)))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	if e.Key != "" {
+		request.Header.Set("Idempotency-Key", e.Key)
+	}
+
+	client := http.Client{Timeout: testutil.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
+	return client.Do(request)
 }
 
 func (s *session) expand(text string) string {

@@ -85,7 +85,7 @@ func openLedger(c *Config) (*ledger.Options, error) {
 		}
 	}
 	return &ledger.Options{Group: c.Ledger.Group, Dir: filepath.Join(c.DataDir, ledgerDir, logDir), Self: self,
-		Key: c.Ledger.Key, RequestTimeout: c.Ledger.RequestTimeout}, nil
+		Key: c.Ledger.Key, RequestTimeout: c.Ledger.RequestTimeout, Now: c.machineClock}, nil
 }
 
 // readMembers returns the ledger's identity, or nil if the data directory belongs to no ledger.

@@ -75,6 +75,7 @@ type Options struct {
 	FastPath       func(seq uint64) bool // see pbft.Config; each member decides for itself
 	Logger         *slog.Logger          // nil: slog.Default()
 	Registerer     prometheus.Registerer // receives the metrics; nil: none
+	Now            func() time.Time      // the machine's clock; nil: time.Now
 	// Fatal is called with the first error that the member cannot recover from. nil logs the error
 	// and exits with status 1.
 	Fatal func(error)
@@ -210,7 +211,7 @@ func (l *Log) start() (err error) {
 	if err := l.readBatches(); err != nil {
 		return err
 	}
-	if l.replica, err = pbft.New(l.o.Self, l.cfg, l.keys, records, sinceEpoch()); err != nil {
+	if l.replica, err = pbft.New(l.o.Self, l.cfg, l.keys, records, l.sinceEpoch()); err != nil {
 		return err
 	}
 	if l.network, err = l.listen(); err != nil {
@@ -222,7 +223,12 @@ func (l *Log) start() (err error) {
 	return nil
 }
 
-func sinceEpoch() time.Duration { return time.Duration(time.Now().UnixNano()) }
+func (l *Log) sinceEpoch() time.Duration {
+	if l.o.Now != nil {
+		return time.Duration(l.o.Now().UnixNano())
+	}
+	return time.Duration(time.Now().UnixNano())
+}
 
 // run owns the replica.
 func (l *Log) run() {
@@ -234,7 +240,7 @@ func (l *Log) run() {
 		case <-l.inputs.ready:
 		case <-timer.C:
 		}
-		l.replica.Advance(sinceEpoch())
+		l.replica.Advance(l.sinceEpoch())
 		for _, input := range l.inputs.take() {
 			input()
 		}
@@ -242,7 +248,7 @@ func (l *Log) run() {
 		l.view.Store(view)
 		l.repeat()
 		l.carryOut(l.replica.Take())
-		timer.Reset(l.replica.Deadline() - sinceEpoch())
+		timer.Reset(l.replica.Deadline() - l.sinceEpoch())
 	}
 }
 
