@@ -72,6 +72,9 @@ type Options struct {
 	// ShardNumber returns the number of shards of the distributed collection that this DB has a
 	// shard of. Measurements of recall depend on it. nil: the DB has whole collections.
 	ShardNumber func() int
+	// Migrate is called when the log activates a later version of commands. It adds the changes that
+	// the data need to the Applier's commit. nil: they need none.
+	Migrate func(a *Applier, from, to uint32) error
 }
 
 // Embedder is a model that turns texts into dense vectors.
@@ -170,7 +173,7 @@ func newDB(store *storage.Store, o Options) *DB {
 		catalog: catalog.New(), shapes: schema.NewShapes(), hot: vectorindex.NewHotSet(0),
 		replicated: o.Replicated, untrusted: o.Untrusted, shardNumber: o.ShardNumber, taskBytes: o.TaskBytes,
 		now:      func() int64 { return o.Now().UnixMilli() },
-		version:  versionGate{newest: o.Process.NewestVersion},
+		version:  versionGate{newest: o.Process.NewestVersion, migrate: o.Migrate},
 		applied:  map[uint32]storage.Applied{},
 		sources:  map[uint64]source{},
 		copied:   map[uint32]logentry.Copied{},

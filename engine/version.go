@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 
 	"github.com/vectord/vectord/api"
@@ -13,7 +12,6 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/logversion"
-	"github.com/vectord/vectord/storage"
 )
 
 // The active version of a log (see package logversion) is part of its replicated state, and never
@@ -28,8 +26,9 @@ type setVersion struct {
 
 // versionGate holds the active version of a DB. Only Apply changes it.
 type versionGate struct {
-	newest uint32        // see Process.NewestVersion
-	stored atomic.Uint32 // 0: the log has set no version yet
+	newest  uint32                                  // see Process.NewestVersion
+	migrate func(a *Applier, from, to uint32) error // see Options.Migrate
+	stored  atomic.Uint32                           // 0: the log has set no version yet
 }
 
 func (g *versionGate) active() uint32 { return max(g.stored.Load(), logversion.OldestLog) }
@@ -99,9 +98,16 @@ func (a *Applier) setVersion(c setVersion) error {
 	if c.Version <= a.db.version.stored.Load() {
 		return nil
 	}
+	from := a.db.Version()
 	if err := a.db.version.set(c.Version); err != nil {
 		return err
 	}
+	if migrate := a.db.version.migrate; migrate != nil {
+		if err := migrate(a, from, c.Version); err != nil {
+			return err
+		}
+	}
+
 	a.db.catalog.Shift()
 	return a.putMeta(catalog.MetaVersion, c.Version)
 }
@@ -112,51 +118,4 @@ func (db *DB) loadVersion(value []byte) error {
 		return err
 	}
 	return db.version.set(version)
-}
-
-// CheckAge returns logversion.TooOld if the main store of a node has a catalog from before the
-// release candidate. The stores of shards and teams get their version and collections from the main
-// one, so they need no check.
-func CheckAge(rows storage.Reader) error {
-	last, err := rows.LastApplied()
-	if err != nil || last.Index == 0 {
-		return err
-	}
-
-	var version uint32 // the first entry of a log sets it
-	err = rows.ScanMeta(func(key string, value []byte) error {
-		if key == catalog.MetaVersion {
-			return json.Unmarshal(value, &version)
-		}
-		if !strings.HasPrefix(key, catalog.MetaCollectionPrefix) {
-			return nil
-		}
-
-		var m catalog.Meta
-		if err := json.Unmarshal(value, &m); err != nil {
-			return logversion.TooOld("catalog entry %q: %v", key, err)
-		}
-		return checkCollectionAge(m)
-	})
-	if err != nil {
-		return err
-	}
-	return checkVersionAge(version)
-}
-
-func checkVersionAge(version uint32) error {
-	if version < logversion.OldestLog {
-		return logversion.TooOld("version %d of the log's commands", version)
-	}
-	return nil
-}
-
-// checkCollectionAge recognizes a collection that is too old although its version is not. The
-// release candidate raised the version of the data that it opened, and left their payloads and
-// settings as they were. All builds that stored unreadable ones also omitted the time of creation.
-func checkCollectionAge(m catalog.Meta) error {
-	if m.Created == 0 {
-		return logversion.TooOld("collection `%.300s` has no time of creation", m.Name)
-	}
-	return nil
 }

@@ -84,7 +84,7 @@ func TestEarlierFormats(t *testing.T) {
 		}
 		kind, _, _ := strings.Cut(filepath.Base(name), "-")
 
-		f("data", func(a *archive) { a.readAndContinue(a.dataDirs()...) })
+		f("data", (*archive).upgradeAndRollBack)
 		if kind != kindLedger {
 			f("backup", func(a *archive) { a.readAndContinue(a.restoreBackup()) })
 		}

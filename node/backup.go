@@ -26,7 +26,8 @@ import (
 // the data.
 
 const (
-	// backupDir is the folder in the data directory that holds the files of backups in progress.
+	// backupDir is the folder in the data directory that holds the files of backups in progress, and
+	// the checkpoint from before an upgrade.
 	backupDir = "backups"
 	// syncTimeout is how long a backup waits for a majority to confirm which entries are
 	// committed, if the request allows an incomplete backup.

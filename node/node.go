@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"runtime"
 	"time"
@@ -80,6 +79,8 @@ type Config struct {
 	// node is in no ledger. With Ledger, FS, Cluster and Finder must be nil, and the node starts no
 	// pools.
 	Ledger *Ledger
+	// SkipCheckpoint lets the node migrate its data without keeping a checkpoint for Rollback.
+	SkipCheckpoint bool
 	// Fatal is called with the first error after which the node cannot continue safely. nil: the
 	// node logs the error and exits with status 1.
 	Fatal func(error)
@@ -105,6 +106,8 @@ type Node struct {
 	flags    *flags.Manager
 	memories *memory.Manager
 	purger   *Purger // nil for a member of a ledger
+	// checkpointer keeps the data from before an upgrade.
+	checkpointer *checkpointer
 	// endChecks stops the goroutines of startChecks; nil: they have not started.
 	endChecks func()
 	// cluster holds the parts that only members of a cluster have; nil: the node is on its own.
@@ -130,7 +133,14 @@ func Open(c Config) (*Node, error) {
 	if c.SnapshotDir == "" && c.FS == nil {
 		c.SnapshotDir = filepath.Join(c.DataDir, snapshotDir)
 	}
-	n := &Node{}
+
+	n := &Node{checkpointer: newCheckpointer(c.FS, c.DataDir, c.Logger)}
+	c.newestVersion = cmp.Or(c.newestVersion, newestVersion)
+	if !c.SkipCheckpoint {
+		if err := n.checkpointer.keep(c.newestVersion, clock.Alone(c.machineClock).Now()); err != nil {
+			return nil, err
+		}
+	}
 	if err := n.open(&c); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -151,7 +161,7 @@ func (n *Node) open(c *Config) (err error) {
 	}
 	n.process = engine.NewProcess(c.MemoryLimit, metrics)
 	n.process.CommandBytes = cmp.Or(c.commandBytes, n.process.CommandBytes)
-	n.process.NewestVersion = cmp.Or(c.newestVersion, newestVersion)
+	n.process.NewestVersion = c.newestVersion
 	set := flags.NewSet(c.Logger, c.Metrics)
 	models := forEngine(n.models)
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
@@ -182,11 +192,11 @@ func (n *Node) open(c *Config) (err error) {
 	}
 	if c.FS == nil {
 		n.dir = c.DataDir
-		// Remove the files of a backup that was interrupted.
-		if err := os.RemoveAll(filepath.Join(c.DataDir, backupDir)); err != nil {
-			return fmt.Errorf("open data directory %q: %w", c.DataDir, err)
-		}
 	}
+	if err := n.checkpointer.removeLeftovers(); err != nil {
+		return fmt.Errorf("open data directory %q: %w", c.DataDir, err)
+	}
+	n.noteVersion()
 	if n.cluster != nil {
 		n.cluster.ServePurgeProgress(n.purger.encodedProgress)
 		if err := n.cluster.ServeSnapshots(n.Engine().OwnSnapshots()); err != nil {
@@ -268,7 +278,7 @@ func (n *Node) startChecks(logger *slog.Logger) {
 	checks := service.NewGroup(context.Background(), logger)
 	checks.Go(func(ctx context.Context) { n.flags.Run(ctx, o) })
 	if tasks := n.replica.Scheduler; tasks != nil {
-		checks.Go(n.purger.work,
+		checks.Go(n.purger.work, n.expireCheckpoint,
 			func(ctx context.Context) { tasks.WhileLeading(ctx, n.memories.Learn) },
 			func(ctx context.Context) { n.purger.watch(ctx, o.Leading) })
 	}

@@ -216,8 +216,12 @@ func (p *Purger) due() (api.Timestamp, error) {
 	return r.RequestedAt, nil
 }
 
-// purge purges all replicas of this node, and then their Raft logs.
+// purge removes the checkpoint of this node. Then it purges all replicas, and their Raft logs.
 func (p *Purger) purge(ctx context.Context, request api.Timestamp) error {
+	if err := p.n.checkpointer.remove("a purge erases deleted data"); err != nil {
+		return err
+	}
+
 	k := p.n.cluster
 	if err := p.n.replica.Purge(ctx, request); err != nil || k == nil {
 		return err

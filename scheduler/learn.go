@@ -126,13 +126,25 @@ func (s routerAPI) RestoreExamples(ctx context.Context, queue string, all []api.
 		return 0, err
 	}
 
-	c := commands.RestoreExamples{Queue: queue, Examples: all}
-	value, err := s.propose(ctx, commands.EncodeJSON(commands.CommandRestoreExamples, c))
+	all, copies, err := s.migrateExported(queue, all)
 	if err != nil {
 		return 0, err
 	}
+	restore := func(some []api.RoutingExample) (any, error) {
+		return s.propose(ctx, commands.EncodeJSON(commands.CommandRestoreExamples, commands.RestoreExamples{Queue: queue, Examples: some}))
+	}
+
+	restored, err := restore(all)
+	if err != nil {
+		return 0, err
+	}
+	for some := range slices.Chunk(copies, api.MaxTaskBatch) {
+		if _, err := restore(some); err != nil {
+			return 0, err
+		}
+	}
 	s.awaitExamples(ctx, queue)
-	return value.(int), nil
+	return restored.(int), nil
 }
 
 func (x *tx) restoreExamples(c commands.RestoreExamples) (value any, refusal, err error) {

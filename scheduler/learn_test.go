@@ -95,66 +95,6 @@ func TestNamesakeInheritsNoExamples(t *testing.T) {
 	}
 }
 
-// TestLegacyExamples has examples as earlier versions have stored them.
-func TestLegacyExamples(t *testing.T) {
-	ofTenants := true
-	makeLegacy := func(h *harness) {
-		all := h.examples()
-		for i := range all {
-			if !ofTenants {
-				all[i].FairnessKey = ""
-			}
-			all[i].Tags, all[i].Function, all[i].Census = nil, "", nil
-		}
-		_, err := h.s.Router().ForgetAllExamples(background, "desk")
-		h.must(err)
-		_, err = h.s.Router().RestoreExamples(background, "desk", all)
-		h.must(err)
-	}
-
-	const request = "falcon handles invoices"
-	h := newTenants(t, "a", "b")
-	h.correct("a", request, "a-refunds")
-	makeLegacy(h)
-	for tenant, want := range map[string]string{"a": "a-refunds", "b": "b-invoices"} {
-		if got := h.routeOf(tenant, request).AgentID; got != want {
-			t.Errorf("the task of %s goes to %q, want %s", tenant, got, want)
-		}
-	}
-
-	h.must(h.s.Agents().Remove(background, "a-refunds"))
-	if got := h.routeOf("b", request).AgentID; got != "b-invoices" {
-		t.Errorf("without the agent of a, the task of b goes to %q, want b-invoices", got)
-	}
-
-	h = newTenants(t, "a")
-	h.correct("a", request, "a-invoices")
-	makeLegacy(h)
-	h.correct("a", request, "a-refunds")
-	if got := h.routeOf("a", request).AgentID; got != "a-refunds" {
-		t.Errorf("after another correction, the task goes to %q, want a-refunds", got)
-	}
-
-	h, ofTenants = newTenants(t, "a"), false
-	h.correct("a", request, "a-refunds")
-	makeLegacy(h)
-	h.must(h.s.Agents().Remove(background, "a-refunds"))
-	renamed := api.AgentConfig{Queues: []string{"desk"}, Texts: []string{"handles refunds"}, Capabilities: []string{"a"}}
-	h.must(h.s.Agents().Register(background, "renamed", renamed))
-	h.reopen()
-	h.embedWith(embedWords)
-	if got := h.routeOf("a", request).AgentID; got != "renamed" {
-		t.Errorf("after a restart of its agent, the task goes to %q, want renamed", got)
-	}
-
-	h = newOffice(t, anySimilarity)
-	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors")
-	h.teach("w", "falcon pays invoices twice", "run")
-	makeLegacy(h)
-	h.worker("w", "billing", "pays invoices", "run", "fixes bugs crashes and errors today")
-	h.wantFunction("falcon pays invoices twice", "run")
-}
-
 func TestAlikeTradesAreToldApart(t *testing.T) {
 	const text = "translates letters mails contracts books notes from English to German"
 	const reverse = "translates letters mails contracts books notes from German to English"
@@ -270,9 +210,6 @@ func TestTenantsLearnApart(t *testing.T) {
 	h.must(err)
 	_, err = h.s.Tasks().Cancel(background, untagged)
 	h.must(err)
-	for owner := range h.s.state.queues["desk"].examples.Of("").LegacyOwners() {
-		t.Errorf("a new example of %s counts as legacy", owner.AgentID)
-	}
 	if got := h.routeOf("b", request).Candidates; !slices.Equal(got, before) {
 		t.Errorf("the candidates of b are %v, want %v", got, before)
 	}

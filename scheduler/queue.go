@@ -110,10 +110,6 @@ func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 // configAfter returns the valid configuration that a command gives to q, or the reason to refuse
 // the command. q is nil if the queue does not exist.
 func configAfter(c commands.PutQueue, q *queue) (api.QueueConfig, error) {
-	if c.Config != nil {
-		return *c.Config, nil
-	}
-
 	var present *api.QueueConfig
 	if q != nil {
 		present = &q.config

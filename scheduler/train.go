@@ -58,7 +58,6 @@ type source struct {
 	agents   affinity.Signature
 	examples uint64
 	embedder *textModel
-	legacy   legacySource
 }
 
 type trainingRun struct {
@@ -116,9 +115,8 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 
 	ts, of, learned := &q.trainings, d.rosterOf(q, scope), q.examples.Of(scope)
 	tr := ts.byScope[scope]
-	wanted := source{agents: of.Signature(), examples: learned.Version(), embedder: d.state.models[q.size],
-		legacy: d.legacySourceOf(q, scope)}
-	hasExamples, now := learned.Len() > 0 || wanted.legacy != legacySource{}, d.now()
+	wanted := source{agents: of.Signature(), examples: learned.Version(), embedder: d.state.models[q.size]}
+	hasExamples, now := learned.Len() > 0, d.now()
 
 	if !q.ranksByFit() || !of.Teachable(hasExamples) {
 		delete(ts.byScope, scope)
@@ -166,8 +164,7 @@ type trainingJob struct {
 }
 
 func (d *dispatcher) inputsOf(q *queue, scope examples.Scope, tr *training) affinity.Training {
-	learned := append(d.legacyFor(q, scope), q.examples.Of(scope).All()...)
-	inputs := affinity.Training{Learned: learned, Embed: d.embed, Earlier: tr.model}
+	inputs := affinity.Training{Learned: q.examples.Of(scope).All(), Embed: d.embed, Earlier: tr.model}
 	if m := d.state.models[q.size]; m != nil {
 		inputs.Floor = m.Floor
 	}

@@ -66,9 +66,7 @@ const replacementDir = "replacement"
 // directory must not be open. The checkpoint remains unchanged. After a power cut, the directory
 // has either the old or the new state: Open completes a replacement that was interrupted.
 func Replace(fsys FS, dir, checkpoint string) error {
-	if fsys == nil {
-		fsys = vfs.Default
-	}
+	fsys = orDefault(fsys)
 	unfinished := fsys.PathJoin(dir, replacementDir+".tmp")
 	err := durable.MakeDir(fsys, dir)
 	if err == nil {
@@ -98,9 +96,7 @@ func Replace(fsys FS, dir, checkpoint string) error {
 // a folder that the caller owns and has already synced. Other files in that folder also move to the
 // data directory, in the same step.
 func Adopt(fsys FS, dir, state string) error {
-	if fsys == nil {
-		fsys = vfs.Default
-	}
+	fsys = orDefault(fsys)
 	err := fsys.Rename(state, fsys.PathJoin(dir, replacementDir))
 	if err == nil {
 		err = durable.SyncDir(fsys, dir)
@@ -114,9 +110,7 @@ func Adopt(fsys FS, dir, state string) error {
 // Remove removes the state of a data directory, which must not be open. Other files in the
 // directory remain.
 func Remove(fsys FS, dir string) error {
-	if fsys == nil {
-		fsys = vfs.Default
-	}
+	fsys = orDefault(fsys)
 	// The loop removes FORMAT first, because StateNames begins with it. Without FORMAT, the other
 	// files do not count as a state.
 	for _, name := range StateNames() {
@@ -181,7 +175,7 @@ func linkFolder(fsys vfs.FS, from, to string) error {
 		switch {
 		case derived && checkFileName(name) != nil:
 			continue // a file that is still being written
-		case derived || strings.HasSuffix(name, durable.TableSuffix) || strings.HasSuffix(name, ".blob"):
+		case neverChanges(fsys, source):
 			err = fsys.Link(source, target)
 		default:
 			err = copyFile(fsys, source, target)
@@ -194,6 +188,13 @@ func linkFolder(fsys vfs.FS, from, to string) error {
 		}
 	}
 	return durable.SyncDir(fsys, to)
+}
+
+// neverChanges reports whether a file is never changed in place, so that a hard link preserves it.
+// That holds for tables and for derived files.
+func neverChanges(fsys vfs.FS, path string) bool {
+	derived := fsys.PathBase(fsys.PathDir(path)) == indexDir
+	return derived || strings.HasSuffix(path, durable.TableSuffix) || strings.HasSuffix(path, ".blob")
 }
 
 // copyFile makes a durable copy of a file. The caller must sync the folder that contains it.

@@ -65,6 +65,12 @@ func (s *Store) OpenFile(name string) (io.ReadCloser, int64, error) {
 	return f, info.Size(), nil
 }
 
+// PeekFile returns a derived file of a data directory that is not open.
+func PeekFile(fsys FS, dir, name string) ([]byte, error) {
+	fsys = orDefault(fsys)
+	return durable.ReadFile(fsys, fsys.PathJoin(dir, indexDir, name))
+}
+
 // RemoveFile removes the file called name. It returns no error if the file does not exist.
 func (s *Store) RemoveFile(name string) error {
 	if err := s.users.enter(); err != nil {

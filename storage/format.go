@@ -11,8 +11,6 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/vectord/vectord/internal/logversion"
 )
 
@@ -29,8 +27,11 @@ const (
 	formatVersion = 4
 	// formatOldest has the same layout as formatVersion. The release candidate wrote it, and so did
 	// builds whose rows this program cannot read. Only the rows tell them apart, see Inspect.
-	formatOldest  = 2
-	formatMaxSize = 64 // bytes
+	formatOldest = 2
+	// formatRollback stands in the file during Rollback. No program has this format, so earlier ones
+	// refuse the directory too.
+	formatRollback = 8888
+	formatMaxSize  = 64 // bytes
 )
 
 // inspectBytes is the size of the cache, and of a memtable, with which Inspect reads.
@@ -43,13 +44,23 @@ const inspectBytes = 8 << 20
 // Inspect changes no file, and does not even create or take a lock. It accepts a directory that is
 // missing, damaged or of a newer format, because Open and Verify report that.
 func Inspect(fsys FS, dir string, check func(Reader) error) error {
-	if fsys == nil {
-		fsys = vfs.Default
-	}
-
+	fsys = orDefault(fsys)
 	version, err := readFormatFile(fsys, fsys.PathJoin(dir, formatFile))
+	if version == formatRollback {
+		return errRollback(dir)
+	}
 	if err != nil || version > formatOldest {
 		return nil
+	}
+	return Peek(fsys, dir, check)
+}
+
+// Peek passes the rows of a directory to the function read. Like Inspect, it changes no file and
+// takes no lock. It does not call the function if the directory is new or damaged.
+func Peek(fsys FS, dir string, read func(Reader) error) error {
+	fsys = orDefault(fsys)
+	if _, err := fsys.Stat(fsys.PathJoin(dir, formatFile)); err != nil {
+		return nil // Open creates the file, or reports the error
 	}
 
 	store, err := Open(Options{Dir: dir, FS: withoutLocks{fsys}, ReadOnly: true,
@@ -61,7 +72,7 @@ func Inspect(fsys FS, dir string, check func(Reader) error) error {
 		return err
 	}
 
-	if err := check(store.Reader); err != nil && !IsDamage(err) {
+	if err := read(store.Reader); err != nil && !IsDamage(err) {
 		return errors.Join(fmt.Errorf("data directory %q: %w", dir, err), store.Close())
 	}
 	return store.Close()
@@ -89,6 +100,8 @@ func (s *Store) readFormat() (version uint64, err error) {
 		return 0, fmt.Errorf("read format of data directory %q: %w", s.dir, err)
 	case version < formatOldest:
 		return 0, fmt.Errorf("data directory %q: %w", s.dir, logversion.TooOld("format %d", version))
+	case version == formatRollback:
+		return 0, errRollback(s.dir)
 	case version > formatVersion:
 		return 0, fmt.Errorf("data directory %q has format %d, written by a newer vectord; this one reads formats up to %d",
 			s.dir, version, formatVersion)

@@ -148,10 +148,7 @@ func Open(o Options) (*Store, error) {
 	if o.MemTableBytes <= 0 {
 		o.MemTableBytes = DefaultMemTableBytes
 	}
-	s := &Store{fs: o.FS, dir: o.Dir, readOnly: o.ReadOnly, logger: o.Logger, fatal: o.Fatal, damaged: o.TableDamaged}
-	if s.fs == nil {
-		s.fs = vfs.Default
-	}
+	s := &Store{fs: orDefault(o.FS), dir: o.Dir, readOnly: o.ReadOnly, logger: o.Logger, fatal: o.Fatal, damaged: o.TableDamaged}
 	if s.logger == nil {
 		s.logger = slog.Default()
 	}
@@ -179,13 +176,8 @@ func (s *Store) open(o Options) (err error) {
 	} else if err := durable.MakeDir(s.fs, s.dir); err != nil {
 		return fmt.Errorf("create data directory %q: %w", s.dir, err)
 	}
-	if s.lock, err = s.fs.Lock(s.path(lockFile)); err != nil {
-		if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) {
-			return fmt.Errorf("lock data directory %q: %w", s.dir, err)
-		}
-		// Any other error means that the lock is held. The errno of such an error differs between
-		// systems.
-		return fmt.Errorf("data directory %q is %w", s.dir, ErrLocked)
+	if s.lock, err = Lock(s.fs, s.dir); err != nil {
+		return err
 	}
 	if !s.readOnly {
 		if err := finishReplacement(s.fs, s.dir); err != nil {
@@ -239,6 +231,28 @@ func (s *Store) open(o Options) (err error) {
 	}
 	failStop.opened.Store(true)
 	return nil
+}
+
+// Lock keeps other processes and stores from opening a data directory, until the result is closed.
+// The error wraps ErrLocked if the directory is open.
+func Lock(fsys FS, dir string) (io.Closer, error) {
+	fsys = orDefault(fsys)
+	lock, err := fsys.Lock(fsys.PathJoin(dir, lockFile))
+	if pathErr := (*os.PathError)(nil); errors.As(err, &pathErr) {
+		return nil, fmt.Errorf("lock data directory %q: %w", dir, err)
+	}
+	if err != nil { // The lock is held. The errno of such an error differs between systems.
+		return nil, fmt.Errorf("data directory %q is %w", dir, ErrLocked)
+	}
+	return lock, nil
+}
+
+// orDefault replaces nil by the operating system's file system.
+func orDefault(fsys FS) FS {
+	if fsys == nil {
+		return vfs.Default
+	}
+	return fsys
 }
 
 // IsDamage reports whether an error means that a file is missing or differs from what was written.

@@ -78,13 +78,14 @@ type commands struct {
 	ChangeModel changeModelCmd `cmd:"" group:"vectors" help:"Embed the texts of a collection again with another model."`
 	Demo        demoCmd        `cmd:"" group:"vectors" help:"Load a sample of word vectors and find nearest words."`
 
-	Backup  backupCmd  `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
-	Restore restoreCmd `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
-	Token   tokenCmd   `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
-	Tenant  tenantCmd  `cmd:"" group:"operate" help:"Export, restore and erase all data of one tenant."`
-	Cluster clusterCmd `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
-	Cert    certCmd    `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
-	Plan    planCmd    `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
+	Backup   backupCmd   `cmd:"" group:"operate" help:"Back up the whole state of a running server to a file or an S3 bucket."`
+	Restore  restoreCmd  `cmd:"" group:"operate" help:"Restore a backup or a snapshot: all of it into a data directory, or one collection into a server."`
+	Rollback rollbackCmd `cmd:"" group:"operate" help:"Return a data directory to its state before the last upgrade."`
+	Token    tokenCmd    `cmd:"" group:"operate" help:"Create a token with fewer permissions than the API key."`
+	Tenant   tenantCmd   `cmd:"" group:"operate" help:"Export, restore and erase all data of one tenant."`
+	Cluster  clusterCmd  `cmd:"" group:"operate" help:"Manage the servers of a cluster."`
+	Cert     certCmd     `cmd:"" group:"operate" help:"Create certificates for the servers of a cluster."`
+	Plan     planCmd     `cmd:"" group:"operate" help:"Compute the memory, disk and servers that points need."`
 
 	Check  checkCmd  `cmd:"" group:"repair" help:"Verify a data directory that no server has open."`
 	Clock  clockCmd  `cmd:"" group:"repair" help:"Repair or confirm the time of a server or cluster."`

@@ -58,6 +58,7 @@ type serveCmd struct {
 	TLSKey             string            `help:"PEM file with the certificate's key." name:"tls-key" setting:"" placeholder:"FILE"`
 	MemoryLimit        byteSize          `help:"Memory to use, such as 2GiB; default: three quarters of the available memory." setting:"" placeholder:"SIZE"`
 	MaxRequestSize     byteSize          `help:"Largest HTTP body or gRPC message, such as 128MiB; default: 32MiB for HTTP, and what memory allows for gRPC." setting:"" placeholder:"SIZE" synonyms:"max-request-size-mb max-body-size max-message-size"`
+	SkipCheckpoint     bool              `help:"Migrate the data of an earlier version without keeping a checkpoint for vectord rollback." setting:""`
 	SnapshotDir        string            `help:"Directory of snapshots; default: snapshots in the data directory." setting:"" placeholder:"DIR"`
 	SnapshotURLs       string            `help:"Comma-separated URLs; requests may recover snapshots from these and from paths below them." name:"snapshot-urls" setting:"" placeholder:"URLS"`
 	WebhookURLs        string            `help:"Comma-separated URLs; webhooks of queues may send messages to these and to paths below them." name:"webhook-urls" setting:"" placeholder:"URLS"`
@@ -278,7 +279,7 @@ func (c *serveCmd) serverOptions(logger *slog.Logger) (o daemon.ServerOptions, e
 // nodeConfig returns the configuration of the node, without its models and its tracer.
 func (c *serveCmd) nodeConfig(logger *slog.Logger) (n node.Config, err error) {
 	n = node.Config{DataDir: c.DataDir, SnapshotDir: c.SnapshotDir, SnapshotURLs: listed(c.SnapshotURLs),
-		WebhookURLs: listed(c.WebhookURLs), AllowExec: listed(c.AllowExec), Logger: logger,
+		WebhookURLs: listed(c.WebhookURLs), AllowExec: listed(c.AllowExec), SkipCheckpoint: c.SkipCheckpoint, Logger: logger,
 		SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }}
 	if n.Finder, err = c.LLM.finder(logger); err != nil {
 		return n, err

@@ -134,6 +134,16 @@ func WriteFile(fsys vfs.FS, path string, content []byte) error {
 	})
 }
 
+// ReadFile returns the content of a file.
+func ReadFile(fsys vfs.FS, path string) ([]byte, error) {
+	f, err := fsys.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	content, err := io.ReadAll(f)
+	return content, errors.Join(err, f.Close())
+}
+
 // MakeDir creates a directory and its missing parents. All of them are durable when it returns.
 func MakeDir(fsys vfs.FS, dir string) error {
 	if _, err := fsys.Stat(dir); err == nil {

@@ -128,7 +128,7 @@ func (m *BM25) Document(text string) (indices []uint32, values []float32) {
 func (m *BM25) Query(text string) (indices []uint32, values []float32) {
 	tokens := m.analyzer.QueryTokens(nil, text)
 	if m.analyzer.tokenizer == Multilingual {
-		// Vectors from before runsVersion have words instead of runs, and cannot be made again.
+		// Stored vectors may have words instead of runs, and the server cannot make them again.
 		tokens = slices.AppendSeq(tokens, m.analyzer.Words(text))
 	}
 

@@ -51,42 +51,9 @@ var languages = []string{"arabic", "basque", "bengali", "catalan", "chinese", "d
 // license is known.
 var languagesUnlicensed = []string{"azerbaijani", "hinglish", "kazakh", "nepali", "tajik"}
 
-// The versions of the tokens, each named after its change. Text indexes store their version.
-const (
-	stopwordsVersion = 1 // ten languages have other stop words, or none
-	runsVersion      = 2 // the Multilingual tokenizer finds runs
-
-	// TokensVersion is the version of the tokens that an Analyzer makes.
-	TokensVersion = runsVersion
-)
-
-// ChangedSince reports whether the tokenizer cuts texts differently than in a version.
-func (t Tokenizer) ChangedSince(version int) bool { return t == Multilingual && version < runsVersion }
-
-// languagesReplaced lists the languages that had another list before stopwordsVersion.
-var languagesReplaced = []string{"arabic", "basque", "chinese", "hebrew", "slovene"}
-
-// Upgraded takes the stop words of a text index that was built with a version of the tokens. It
-// reports whether they have changed since, and returns them without the languages that have lost
-// their list.
-func (s Stopwords) Upgraded(version int) (upgraded Stopwords, changed bool) {
-	if version >= stopwordsVersion {
-		return s, false
-	}
-
-	upgraded.Custom = s.Custom
-	for _, language := range s.Languages {
-		if slices.Contains(languagesUnlicensed, language) {
-			changed = true
-			continue
-		}
-		if slices.Contains(languagesReplaced, language) {
-			changed = true
-		}
-		upgraded.Languages = append(upgraded.Languages, language)
-	}
-	return upgraded, changed
-}
+// TokensVersion is the version of the tokens that an Analyzer makes. Text indexes store it, and the
+// engine builds them again if their tokens have changed since (payloadindex/earlier.go).
+const TokensVersion = 2
 
 //go:embed stopwords/*.txt
 var stopwordFiles embed.FS

@@ -120,8 +120,8 @@ func TestMatcher(t *testing.T) {
 	})
 }
 
-// TestOlderVectorsAreFound checks that a query has the dimensions of vectors from before
-// runsVersion.
+// TestOlderVectorsAreFound checks that a query has the dimensions of vectors that have words
+// instead of runs.
 func TestOlderVectorsAreFound(t *testing.T) {
 	params := DefaultBM25Params()
 	params.Tokenizer = Multilingual

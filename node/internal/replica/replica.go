@@ -28,6 +28,7 @@ import (
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
+	"github.com/vectord/vectord/node/internal/migration"
 	"github.com/vectord/vectord/replication"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -49,7 +50,7 @@ type Options struct {
 	Fatal        func(error) // as in raftgroup.Options
 	Clock        *clock.Node // nil: the machine's clock
 	// Engine configures the DB. The function Open sets its fields Logger, Replicated, Untrusted,
-	// Now, ExpiredBy and TaskBytes.
+	// Now, ExpiredBy, TaskBytes and Migrate.
 	Engine engine.Options
 	// Coordinator is set for the node's main replica, and nil for those of shards and teams.
 	Coordinator *engine.CoordinatorOptions
@@ -140,6 +141,9 @@ func (r *Replica) open(o *Options) (err error) {
 	o.Engine.Replicated = o.Group != nil || o.Ledger != nil
 	if o.Ledger == nil {
 		o.Engine.Now, o.Engine.ExpiredBy = r.node.Now, r.Clock.ExpiredBy
+	}
+	o.Engine.Migrate = func(a *engine.Applier, from, to uint32) error {
+		return migration.Run(migration.Target{Applier: a, Scheduler: r.Scheduler}, from, to)
 	}
 	if r.DB, err = engine.Open(r.Store, o.Engine); err != nil {
 		return fmt.Errorf("open data directory %q: %w", o.Dir, err)

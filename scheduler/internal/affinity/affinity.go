@@ -42,8 +42,7 @@ type Agents[A Agent] struct {
 	size         int            // of the queue's vectors
 
 	trades       []*Description      // one for each trade with vectors of this size
-	counts       map[api.TradeID]int // of the agents of each
-	byID         map[api.TradeID]int // indexes of trades, also for the ids that earlier versions gave them
+	byID         map[api.TradeID]int // indexes of trades
 	bySummary    map[string]int      // likewise
 	byName       map[string][]int    // likewise, ascending; see nameOf
 	words        func() *wordIndex
@@ -64,9 +63,6 @@ type Signature struct {
 // Signature returns the signature of the agents.
 func (of *Agents[A]) Signature() Signature { return of.signature }
 
-// Count returns how many agents a trade has.
-func (of *Agents[A]) Count(trade api.TradeID) int { return of.counts[trade] }
-
 // Add adds an agent with one of its descriptions.
 func (of *Agents[A]) Add(agent A, d *Description) {
 	of.List, of.descriptions = append(of.List, agent), append(of.descriptions, d)
@@ -77,18 +73,12 @@ func (of *Agents[A]) Add(agent A, d *Description) {
 func (of *Agents[A]) Finish(size int, margin float64, quantize bool) {
 	of.size, of.signature = size, Signature{size: size, margin: margin}
 	of.byID, of.bySummary, of.byName = map[api.TradeID]int{}, map[string]int{}, map[string][]int{}
-	of.counts = map[api.TradeID]int{}
 
 	of.tradeOf = make([]int, len(of.List))
 	for i, d := range of.descriptions {
 		of.tradeOf[i] = of.addTrade(d)
 		if d.Misfits(size) {
 			of.Misfits = append(of.Misfits, of.List[i])
-		}
-	}
-	for i, d := range of.trades {
-		if other, ok := of.byID[d.unnamed]; !ok || other != ambiguous && of.trades[other].Trade != d.unnamed {
-			addUnique(of.byID, d.unnamed, i)
 		}
 	}
 
@@ -118,7 +108,6 @@ func (of *Agents[A]) addTrade(d *Description) int {
 		of.signature.trades += d.Trade
 	}
 
-	of.counts[d.Trade]++
 	if at, listed := slices.BinarySearch(of.byName[d.name], trade); !listed {
 		of.byName[d.name] = slices.Insert(of.byName[d.name], at, trade)
 	}

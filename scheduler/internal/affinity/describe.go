@@ -24,16 +24,16 @@ type Description struct {
 	Summary  string // the beginning of the first text
 	Function string // empty: the agent lists no functions
 
-	byName  bool              // only tasks that name the function may get it
-	name    string            // see nameOf
-	unnamed api.TradeID       // Trade without the function's name, as earlier versions have stored it
-	texts   []string          // as they are embedded
-	terms   func() termCounts // of all that it says
-	extra   func() termCounts // those that texts lacks: a function's parameters, and its name as one word
-	exact   [][]float32       // of length 1
-	codes   []code
-	center  []float32 // the mean direction of exact; nil: there is none
-	hash    uint64    // of exact
+	byName bool              // only tasks that name the function may get it
+	name   string            // see nameOf
+	own    bool              // the function has a description of its own
+	texts  []string          // as they are embedded
+	terms  func() termCounts // of all that it says
+	extra  func() termCounts // those that texts lacks: a function's parameters, and its name as one word
+	exact  [][]float32       // of length 1
+	codes  []code
+	center []float32 // the mean direction of exact; nil: there is none
+	hash   uint64    // of exact
 }
 
 // DescribeAll returns a description for each function of an agent, or one for an agent without
@@ -88,7 +88,6 @@ func describe(given, embedded []string, vectors [][]float32) *Description {
 		trade = xxh3.HashString(strings.Join(slices.Sorted(slices.Values(given)), "\x00"))
 	}
 	d.Trade = api.TradeID(max(trade, 1))
-	d.unnamed = d.Trade
 	return d
 }
 
@@ -96,8 +95,8 @@ func describe(given, embedded []string, vectors [][]float32) *Description {
 // shared is the same without exclusions.
 func describeFunction(f *api.Function, given, shared []string, vectors [][]float32) *Description {
 	d := describe(slices.Concat(f.Texts(), given), functionTexts(f, shared), vectors)
-	d.Trade = api.TradeID(max(xxh3.HashStringSeed(f.Name, uint64(d.unnamed)), 1))
-	d.name = nameOf(f.Name, "")
+	d.Trade = FunctionTrade(f.Name, d.Trade)
+	d.name, d.own = nameOf(f.Name, ""), true
 
 	d.terms = sync.OnceValue(func() termCounts {
 		own := []string{f.Name, withoutExclusions(f.Description)}
@@ -111,6 +110,12 @@ func describeFunction(f *api.Function, given, shared []string, vectors [][]float
 		return c
 	})
 	return d
+}
+
+// FunctionTrade returns the trade of a function with a description of its own. ofTexts is the trade
+// of an agent with the same texts.
+func FunctionTrade(name string, ofTexts api.TradeID) api.TradeID {
+	return api.TradeID(max(xxh3.HashStringSeed(name, uint64(ofTexts)), 1))
 }
 
 func parameterTexts(f *api.Function) (texts []string) {
@@ -141,12 +146,8 @@ func functionTexts(f *api.Function, shared []string) []string {
 func Made(texts []string) int { return len(slices.Concat(Phrases(affirmed(texts))...)) }
 
 // DescribeAgain is DescribeAll for a registered agent whose texts get their vectors from another
-// model now. The trades stay the same. made is the result of Made at its registration, or 0 if an
-// earlier version has registered it.
+// model now. The trades stay the same. made is the result of Made at its registration.
 func DescribeAgain(ctx context.Context, agent string, config api.AgentConfig, made, size int, embed Embed) ([]*Description, error) {
-	if made == 0 {
-		made = len(slices.Concat(Phrases(config.Texts)...))
-	}
 	config.Vectors = config.Vectors[:max(len(config.Vectors)-made, 0)] // the agent's own ones
 	if SizeOf(config.Vectors) != size {
 		config.Vectors = nil // its queue has got another size
@@ -166,7 +167,7 @@ func DescribeAgain(ctx context.Context, agent string, config api.AgentConfig, ma
 func WithoutVectors(all []*Description) (copies []*Description) {
 	for _, d := range all {
 		copies = append(copies, &Description{Trade: d.Trade, Summary: d.Summary, Function: d.Function, byName: d.byName,
-			name: d.name, unnamed: d.unnamed})
+			name: d.name, own: d.own})
 	}
 	return copies
 }
@@ -174,7 +175,7 @@ func WithoutVectors(all []*Description) (copies []*Description) {
 // OwnFunction returns the name of the function if that has a description of its own, and "" if it
 // shares its agent's.
 func (d *Description) OwnFunction() string {
-	if d.Trade == d.unnamed {
+	if !d.own {
 		return ""
 	}
 	return d.Function

@@ -32,7 +32,7 @@ func (of *Agents[A]) Heir(e *api.RoutingExample) api.TradeID {
 
 // MayHaveHeir reports whether a Model may find a trade for an example.
 func (of *Agents[A]) MayHaveHeir(e *api.RoutingExample) bool {
-	hasNamesake := IsLegacy(e) || len(of.byName[nameOf(e.Function, e.AgentID)]) > 0
+	hasNamesake := len(of.byName[nameOf(e.Function, e.AgentID)]) > 0
 	return of.Heir(e) != 0 || hasNamesake && e.Description != ""
 }
 
@@ -40,7 +40,7 @@ func (of *Agents[A]) MayHaveHeir(e *api.RoutingExample) bool {
 // only trade with the same first text. So agents keep their examples when they add texts, and
 // functions when they get another name.
 func (of *Agents[A]) certainHeir(e *api.RoutingExample) (trade int, ok bool) {
-	if trade, ok = of.byID[e.TradeID]; ok && trade != ambiguous {
+	if trade, ok = of.byID[e.TradeID]; ok {
 		return trade, true
 	}
 	trade, ok = of.bySummary[e.Description]
@@ -61,11 +61,6 @@ type lesson struct {
 // heirByName returns the trade with an example's name that is most like its former description.
 func (of *Agents[A]) heirByName(e *api.RoutingExample, former []float32, floor float64) (trade int, ok bool) {
 	named := of.byName[nameOf(e.Function, e.AgentID)]
-	if len(named) == 0 && IsLegacy(e) { // it may be of any function
-		for trade := range of.trades {
-			named = append(named, trade)
-		}
-	}
 
 	// Different programs may use the same name for an agent, or call their functions "run".
 	least := related(floor)

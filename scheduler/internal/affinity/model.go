@@ -28,9 +28,6 @@ type Learned struct {
 	Vector []float32 // nil: Train embeds the text
 }
 
-// IsLegacy reports whether an example is from a version that stored no tags, function or Census.
-func IsLegacy(e *api.RoutingExample) bool { return e.TradeID != 0 && len(e.Census) == 0 }
-
 // Worth is higher for a correction than for a task that went to the right agent at once.
 func Worth(e *api.RoutingExample) int {
 	if e.Source == api.ExampleCompleted {

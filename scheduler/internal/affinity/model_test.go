@@ -109,12 +109,6 @@ func TestStoredIDsStay(t *testing.T) {
 	if got, want := fmt.Sprintf("%v %x", d.Trade, NewCensus([]*Description{d})), stored; got != want {
 		t.Errorf("the trade and its census are %s, want %s", got, want)
 	}
-
-	// Before the name was a part of it, the function had the id of an agent with the same texts.
-	earlier := &api.RoutingExample{TradeID: described([]string{"bills", "refunds"}, []float32{1, 0}).Trade}
-	if got := agentsOf(d).Heir(earlier); got != d.Trade {
-		t.Errorf("an example of an earlier version counts for trade %v, want %v", got, d.Trade)
-	}
 }
 
 // TestCorrectionsComeBeforePhrases has more phrases than a classifier takes.

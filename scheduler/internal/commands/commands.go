@@ -423,9 +423,6 @@ type (
 	PutQueue struct {
 		Name  string         `json:"name"`
 		Patch api.QueuePatch `json:"patch"`
-		// Config is the whole configuration, in place of Patch. Only the release candidate
-		// proposed it. A node that lagged when its cluster was upgraded still applies such commands.
-		Config *api.QueueConfig `json:"config,omitempty"`
 	}
 	// DeleteQueue removes a queue. Without Force, it does not remove a queue with tasks that have
 	// not ended.

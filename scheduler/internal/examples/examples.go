@@ -7,7 +7,6 @@ package examples
 import (
 	"bytes"
 	"cmp"
-	"iter"
 	"maps"
 	"slices"
 	"unicode/utf8"
@@ -23,13 +22,12 @@ type Set struct {
 	byText     map[string]*affinity.Learned
 	counts     map[api.TradeID]int // examples of each trade; 0 for those whose trade is not known
 	handedBack map[api.TradeID]int // examples that have the trade in NotFor
-	legacy     map[Owner]int       // examples for which affinity.IsLegacy holds
 	version    uint64
 }
 
 func newSet() *Set {
 	return &Set{byTask: map[api.TaskID]*affinity.Learned{}, byText: map[string]*affinity.Learned{},
-		counts: map[api.TradeID]int{}, handedBack: map[api.TradeID]int{}, legacy: map[Owner]int{}}
+		counts: map[api.TradeID]int{}, handedBack: map[api.TradeID]int{}}
 }
 
 // Len returns the number of examples.
@@ -59,38 +57,6 @@ func (s *Set) All() []*affinity.Learned {
 
 func byAge(a, b *affinity.Learned) int {
 	return cmp.Or(cmp.Compare(a.LearnedAt, b.LearnedAt), bytes.Compare(a.TaskID[:], b.TaskID[:]))
-}
-
-// Overrules reports whether a correction of the same text contradicts or replaces an example of
-// another Set.
-func (s *Set) Overrules(e *affinity.Learned) bool {
-	if s == nil || s.byText[e.Text] == nil {
-		return false
-	}
-
-	own := s.byText[e.Text]
-	return affinity.Worth(&own.RoutingExample) > 0 && (own.TradeID != 0 || slices.Contains(own.NotFor, e.TradeID))
-}
-
-// Owner is the agent for which an example is, as it was when the example was learned.
-type Owner struct {
-	AgentID     string
-	TradeID     api.TradeID
-	Description string
-	OfTenant    bool // the task had a fairness key
-}
-
-// OwnerOf returns the Owner of an example.
-func OwnerOf(e *affinity.Learned) Owner {
-	return Owner{e.AgentID, e.TradeID, e.Description, e.FairnessKey != ""}
-}
-
-// LegacyOwners yields the owners of the examples for which affinity.IsLegacy holds, in any order.
-func (s *Set) LegacyOwners() iter.Seq[Owner] {
-	if s == nil {
-		return slices.Values([]Owner(nil))
-	}
-	return maps.Keys(s.legacy)
 }
 
 // HandsBack reports whether an example shows that the agents of a trade hand back tasks. Only then
@@ -155,9 +121,6 @@ func (s *Set) remove(e *affinity.Learned) {
 }
 
 func (s *Set) count(e *affinity.Learned, sign int) {
-	if affinity.IsLegacy(&e.RoutingExample) {
-		addTo(s.legacy, OwnerOf(e), sign)
-	}
 	addTo(s.counts, e.TradeID, sign)
 	for _, trade := range e.NotFor {
 		addTo(s.handedBack, trade, sign)

@@ -2,6 +2,7 @@ package examples
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -57,6 +58,18 @@ func (q *Queue) Of(scope Scope) *Set { return q.byScope[scope] }
 
 // All returns the examples, the oldest first.
 func (q *Queue) All() []*affinity.Learned { return slices.SortedFunc(maps.Values(q.byTask), byAge) }
+
+// Scopes returns the scopes that have examples, in any order.
+func (q *Queue) Scopes() iter.Seq[Scope] { return maps.Keys(q.byScope) }
+
+// HasRoomFor reports whether an example can be added without replacing another one.
+func (q *Queue) HasRoomFor(e *affinity.Learned) bool {
+	if q.Has(e.TaskID) || q.lacksRoom(len(e.Vector)) {
+		return false
+	}
+	s := q.Of(ScopeOf(e.Tags))
+	return s == nil || s.byText[e.Text] == nil && s.counts[e.TradeID] < api.MaxTradeExamples && s.Len() < api.MaxExamplesPerTags
+}
 
 // Wants reports whether an example teaches something new.
 func (q *Queue) Wants(e *affinity.Learned) bool {
