@@ -221,14 +221,15 @@ func describeError(log *slog.Logger, err error) *rest.Refusal {
 		return nil
 	}
 	if denied := (*auth.Denial)(nil); errors.As(err, &denied) {
-		return &rest.Refusal{Error: refusalOf(denied).text, Effect: api.EffectNone.String()}
+		refused := refusalOf(denied)
+		return &rest.Refusal{Error: refused.text, Effect: api.EffectNone.String(), HTTPStatus: refused.status}
 	}
 	status, text := statusOf(err)
 	if status == fasthttp.StatusInternalServerError {
 		log.Error("part of a request failed", "error", err)
 	}
 	return &rest.Refusal{Error: text, Code: api.CodeOf(err), Effect: api.EffectOf(err).String(),
-		RetryAfterMS: retryAfterMillis(err)}
+		RetryAfterMS: retryAfterMillis(err), HTTPStatus: status}
 }
 
 // retryAfterMillis returns how many milliseconds to wait before a retry, or 0 if the error does not

@@ -101,7 +101,7 @@ func (a *tasksAPI) submit(r *request, queue string, b rest.Submission) error {
 		items[i].Submitted = results[i]
 		if e := describeError(a.log, results[i].Err); e != nil {
 			items[i].Error, items[i].Code, items[i].Effect = e.Error, e.Code, e.Effect
-			items[i].RetryAfterMS = e.RetryAfterMS
+			items[i].RetryAfterMS, items[i].HTTPStatus = e.RetryAfterMS, e.HTTPStatus
 		}
 	}
 	return r.json(rest.SubmittedTasks{Tasks: items})

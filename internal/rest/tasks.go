@@ -153,6 +153,7 @@ type Refusal struct {
 	Code         api.Code `json:"code,omitempty"`
 	Effect       string   `json:"effect,omitempty"` // api.Effect.String
 	RetryAfterMS int64    `json:"retry_after_ms,omitempty"`
+	HTTPStatus   int      `json:"http_status,omitempty"` // of one item, or in a stream: what it would get alone
 }
 
 // SubmittedTasks is the response to a submission of several tasks.
@@ -163,9 +164,15 @@ type SubmittedTasks struct {
 // SubmittedTask is the response for one of several tasks.
 type SubmittedTask struct {
 	api.Submitted
-	Error  string   `json:"error"` // not empty: the task was refused
-	Code   api.Code `json:"code"`
-	Effect string   `json:"effect"`
+	Error      string   `json:"error"` // not empty: the task was refused
+	Code       api.Code `json:"code"`
+	Effect     string   `json:"effect"`
+	HTTPStatus int      `json:"http_status"`
+}
+
+// Refusal returns why the task was refused.
+func (t SubmittedTask) Refusal() Refusal {
+	return Refusal{Error: t.Error, Code: t.Code, Effect: t.Effect, RetryAfterMS: t.RetryAfterMS, HTTPStatus: t.HTTPStatus}
 }
 
 // MarshalJSON implements json.Marshaler.
@@ -173,7 +180,7 @@ func (t SubmittedTask) MarshalJSON() ([]byte, error) {
 	if t.Error == "" {
 		return Marshal(t.Submitted)
 	}
-	return Marshal(Refusal{Error: t.Error, Code: t.Code, Effect: t.Effect, RetryAfterMS: t.RetryAfterMS})
+	return Marshal(t.Refusal())
 }
 
 // taskJSON is a task in a response.
