@@ -19,13 +19,18 @@ func (c *Client) Backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	_, err = io.Copy(w, b)
-	return errors.Join(err, b.Close())
+	return withoutEffect(errors.Join(err, b.Close()))
 }
 
 // OpenBackup requests a backup. It fails if no node answers for a shard of a distributed collection
 // or for a team, unless allowMissingShards is set. The backup then lacks their data. Reading it
 // fails with io.ErrUnexpectedEOF if the server does not send all of it.
 func (c *Client) OpenBackup(ctx context.Context, allowMissingShards bool) (*api.Backup, error) {
+	b, err := c.openBackup(ctx, allowMissingShards)
+	return b, withoutEffect(err)
+}
+
+func (c *Client) openBackup(ctx context.Context, allowMissingShards bool) (*api.Backup, error) {
 	r := request{method: http.MethodGet, path: "/backup?allow_missing_shards=" + strconv.FormatBool(allowMissingShards)}
 	resp, err := c.open(ctx, c.servers.list[c.servers.at()], r)
 	if err != nil {

@@ -29,6 +29,7 @@ type item[M, R any] struct {
 	message M
 	key     string // only messages with equal keys share a batch
 	attempt int
+	lost    bool // an attempt may have taken effect
 	to      sink[R]
 	index   int // argument index for the sink's method deliver
 	bytes   int // approximate size of the message
@@ -108,7 +109,7 @@ func (b *batcher[M, R]) flush() {
 		b.onWay++
 		sendLocked(b.client, true,
 			func(t transport, done func([]R, error)) { b.send(t, key, messages, done) },
-			func(results []R, err error) { b.finish(items, results, err) })
+			func(results []R, lost bool, err error) { b.finish(items, results, lost, err) })
 	}
 	if len(b.waiting) == 0 {
 		b.due = false
@@ -140,7 +141,7 @@ func (b *batcher[M, R]) take() []item[M, R] {
 // finish is called when a batch has its response, or has failed. It passes the response to each
 // message to the message's sink. If the server has refused a message temporarily, the client sends
 // this message again. If the server reaches no leader, the client first connects again.
-func (b *batcher[M, R]) finish(items []item[M, R], results []R, err error) {
+func (b *batcher[M, R]) finish(items []item[M, R], results []R, lost bool, err error) {
 	b.client.mu.Lock()
 	b.onWay--
 	closed := b.client.failed != nil
@@ -156,6 +157,7 @@ func (b *batcher[M, R]) finish(items []item[M, R], results []R, err error) {
 			}
 			b.client.leaveIfCutOff(itemErr)
 		}
+		items[i].lost = items[i].lost || lost || mayHaveEffect(itemErr)
 		temporary := itemErr != nil && StatusOf(itemErr) != 0 && retryable(itemErr)
 		if temporary && items[i].attempt+1 < b.client.attempts(itemErr) && !closed {
 			items[i].attempt++
@@ -203,7 +205,7 @@ func (b *batcher[M, R]) takeAll() []item[M, R] {
 // mu must not be held.
 func (b *batcher[M, R]) deliver(i *item[M, R], result R, err error) {
 	<-b.client.room
-	i.to.deliver(i.index, result, err)
+	i.to.deliver(i.index, result, afterLoss(err, i.lost))
 }
 
 // take waits until c.room is not full, and adds a value to it for a new message.
@@ -217,9 +219,9 @@ func (c *TCP) take(ctx context.Context) error {
 	case c.room <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return ctx.Err()
+		return withoutEffect(ctx.Err())
 	case <-c.closed:
-		return ErrClosed
+		return withoutEffect(ErrClosed)
 	}
 }
 
@@ -228,23 +230,33 @@ func (c *TCP) take(ctx context.Context) error {
 // response. The function done must not block, and the task's data must not change before its call.
 // A task without an idempotency key gets one.
 func (c *TCP) SubmitFunc(ctx context.Context, queue string, task *api.NewTask, done func(api.Submitted, error)) error {
-	return c.submit(ctx, queue, task, doneFunc[api.Submitted](done), 0)
+	m, err := c.messageOf(task)
+	if err != nil {
+		return err
+	}
+	return c.tasks.enqueue(ctx, item[wire.NewTask, api.Submitted]{message: m, key: queue, to: doneFunc[api.Submitted](done)})
 }
 
-func (c *TCP) submit(ctx context.Context, queue string, task *api.NewTask, to sink[api.Submitted], index int) error {
+// messageOf returns the message for a task, with an idempotency key.
+func (c *TCP) messageOf(task *api.NewTask) (wire.NewTask, error) {
 	if task.Ref+task.OtherQueue != "" || len(task.DependsOnRefs) > 0 { // the client may send related tasks in different batches
-		return api.Errorf(api.KindUnsupported, "tasks that refer to each other or name another queue must be submitted over HTTP")
-	}
-	if err := c.take(ctx); err != nil {
-		return err
+		return wire.NewTask{}, api.Errorf(api.KindUnsupported, "tasks that refer to each other or name another queue must be submitted over HTTP")
 	}
 	m := wire.NewTaskOf(task)
 	if m.IdempotencyKey == "" {
 		m.IdempotencyKey = c.newKey()
 	}
-	err := c.tasks.add(item[wire.NewTask, api.Submitted]{message: m, key: queue, to: to, index: index})
+	return m, nil
+}
+
+// enqueue waits for room, and adds a message. After an error, the message is not sent.
+func (b *batcher[M, R]) enqueue(ctx context.Context, i item[M, R]) error {
+	if err := b.client.take(ctx); err != nil {
+		return err
+	}
+	err := b.add(i)
 	if err != nil {
-		<-c.room
+		<-b.client.room
 	}
 	return err
 }
@@ -254,54 +266,54 @@ type doneFunc[R any] func(R, error)
 func (f doneFunc[R]) deliver(_ int, result R, err error) { f(result, err) }
 
 // Submit submits tasks to a queue and returns the results in the order of the tasks. If a task was
-// refused, the Err of its result is an *Error. Submit itself fails if ctx ends, if the connection
-// fails or if tasks refer to each other. After such an error, it is unknown which tasks were
-// accepted.
-func (c *TCP) Submit(ctx context.Context, queue string, tasks ...api.NewTask) ([]api.Submitted, error) {
-	all := newGather[api.Submitted](len(tasks))
+// refused, the Err of its result wraps an *Error. Tasks must not refer to each other. If ctx ends
+// or the connection fails, Submit fails with a *Partial[api.Submitted].
+func (c *TCP) Submit(ctx context.Context, queue string, tasks ...api.NewTask) (results []api.Submitted, err error) {
+	messages := make([]wire.NewTask, len(tasks))
 	for i := range tasks {
-		if err := c.submit(ctx, queue, &tasks[i], all, i); err != nil {
+		if messages[i], err = c.messageOf(&tasks[i]); err != nil {
 			return nil, fmt.Errorf("submit to %q: %w", queue, err)
 		}
 	}
-	results, errs, err := all.wait(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("submit to %q: %w", queue, err)
+
+	send := func(ctx context.Context, messages []wire.NewTask) ([]api.Submitted, error) {
+		results, err := sendAll(ctx, len(messages), errInSubmitted, func(i int, to sink[api.Submitted]) error {
+			return c.tasks.enqueue(ctx, item[wire.NewTask, api.Submitted]{message: messages[i], key: queue, to: to, index: i})
+		})
+		if err != nil {
+			err = fmt.Errorf("submit to %q: %w", queue, err)
+		}
+		return results, err
 	}
-	for i, err := range errs {
-		results[i].Err = err
-	}
-	return results, nil
+	return manyItems[wire.NewTask, api.Submitted]{messages, send, errInSubmitted}.run(ctx)
 }
 
 // Call makes calls about leased tasks and returns the outcomes in the order of the calls. If a call
-// was refused, the Err of its outcome is an *Error. Call itself fails only if ctx ends or the
-// connection fails. It is then unknown which calls took effect.
+// was refused, the Err of its outcome wraps an *Error. If ctx ends or the connection fails, Call
+// fails with a *Partial[api.CallOutcome].
 func (c *TCP) Call(ctx context.Context, calls ...api.TaskCall) ([]api.CallOutcome, error) {
-	all := newGather[api.CallOutcome](len(calls))
+	items := make([]item[wire.Call, api.CallOutcome], len(calls))
 	for i := range calls {
 		m, err := wire.CallOf(&calls[i])
-		if err == nil {
-			err = c.take(ctx)
-		}
 		if err != nil {
-			return nil, fmt.Errorf("call %d: %w", i, err)
+			return nil, withoutEffect(fmt.Errorf("call %d: %w", i, err))
 		}
-		key := ""
+		items[i].message = m
 		if calls[i].Kind == api.CallHeartbeat {
-			key = heartbeats
-		}
-		if err := c.calls.add(item[wire.Call, api.CallOutcome]{message: m, key: key, to: all, index: i}); err != nil {
-			<-c.room
-			return nil, fmt.Errorf("call %d: %w", i, err)
+			items[i].key = heartbeats
 		}
 	}
-	results, errs, err := all.wait(ctx)
+	return manyItems[item[wire.Call, api.CallOutcome], api.CallOutcome]{items, c.sendCalls, errInOutcome}.run(ctx)
+}
+
+func (c *TCP) sendCalls(ctx context.Context, items []item[wire.Call, api.CallOutcome]) ([]api.CallOutcome, error) {
+	outcomes, err := sendAll(ctx, len(items), errInOutcome, func(i int, to sink[api.CallOutcome]) error {
+		one := items[i]
+		one.to, one.index = to, i
+		return c.calls.enqueue(ctx, one)
+	})
 	if err != nil {
-		return nil, fmt.Errorf("call: %w", err)
+		err = fmt.Errorf("call: %w", err)
 	}
-	for i, err := range errs {
-		results[i].Err = err
-	}
-	return results, nil
+	return outcomes, err
 }

@@ -5,8 +5,10 @@
 // ends. The Client retries temporary failures (408, 429, 502, 503, 504, a broken connection) with a
 // growing, random backoff. It retries a write under the same Idempotency-Key, so that the write
 // takes effect only once. Some requests have no such key and would do harm if they took effect
-// twice. The Client retries these only if the failed attempt surely had no effect. Otherwise it
-// returns ErrOutcomeUnknown.
+// twice. The Client retries these only if the failed attempt surely had no effect.
+//
+// api.EffectOf tells whether a failed call may have changed something. Its error then matches
+// ErrOutcomeUnknown. A call that may store only some of its items fails with a [*Partial].
 //
 // One address may stand for a whole cluster, as with a proxy. If the server is absent, or a
 // response is a few seconds late, the Client repeats the request on a new connection.
@@ -140,10 +142,6 @@ func parseBase(address string) (string, error) {
 	return strings.TrimRight(u.String(), "/"), nil
 }
 
-// ErrOutcomeUnknown is wrapped by the error of a request that may have taken effect, or may still
-// do so.
-var ErrOutcomeUnknown = errors.New("the outcome is unknown, the request may have had its effect")
-
 // request is a request that may be sent several times.
 type request struct {
 	method   string
@@ -156,8 +154,20 @@ type request struct {
 	header   http.Header
 	stream   io.Reader     // a body that can be sent only once; nil: see body
 	wait     time.Duration // how long the server may wait for an event before it responds
+	lost     *bool         // if not nil, a success sets whether an earlier attempt may have taken effect
 
 	abandonAfter time.Duration // when the client gives up on the present attempt; 0: never
+}
+
+// mayWrite reports whether r may change something. For Client.Do, any POST may.
+func (r *request) mayWrite() bool { return r.mutating || r.patient }
+
+// failed returns the error of r, after an attempt that has failed with err, or before the first.
+func (r *request) failed(err error, effect api.Effect) error {
+	if effect == api.EffectUnknown {
+		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+	}
+	return &RequestError{r.method, r.path, withEffect(err, effect)}
 }
 
 // checkPath refuses a path with an empty name, which would lead to another route, or with a name
@@ -237,7 +247,7 @@ func (c *Client) call(ctx context.Context, r request, result any) error {
 	if err != nil {
 		return err
 	}
-	return decodeResult(body, result)
+	return withEffect(decodeResult(body, result), unknownIf(r.mayWrite()))
 }
 
 // OnRetry returns a context whose requests call report with the error of each attempt that they are
@@ -252,7 +262,7 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		return nil, nil, err
 	}
 	if err := ctx.Err(); err != nil { // nothing was sent, so the outcome is known
-		return nil, nil, fmt.Errorf("%s %s: %w", r.method, r.path, err)
+		return nil, nil, r.failed(err, api.EffectNone)
 	}
 	perhaps := false // whether an attempt may have taken effect
 	began, silences := time.Now(), 0
@@ -260,18 +270,16 @@ func (c *Client) exchange(ctx context.Context, r request) ([]byte, http.Header, 
 		at := c.servers.at()
 		body, header, err := c.send(ctx, c.servers.list[at], r, c.patience(&r, attempt, silences))
 		if err == nil {
+			if r.lost != nil {
+				*r.lost = perhaps
+			}
 			return body, header, nil
 		}
 		if errors.Is(err, errSilent) {
 			silences++
 		}
-		perhaps = perhaps || r.mutating && !withoutEffect(err)
-		failed := func(err error) ([]byte, http.Header, error) {
-			if perhaps {
-				err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-			}
-			return nil, nil, fmt.Errorf("%s %s: %w", r.method, r.path, err)
-		}
+		perhaps = perhaps || mayHaveEffect(err)
+		failed := func(err error) ([]byte, http.Header, error) { return nil, nil, r.failed(err, unknownIf(perhaps)) }
 		if !retryable(err) || ctx.Err() != nil {
 			return failed(err)
 		}
@@ -330,7 +338,7 @@ func (c *Client) ask(ctx context.Context, path string, v, result any) error {
 func (c *Client) tell(ctx context.Context, r request, v, result any) (err error) {
 	if v != nil {
 		if r.body, err = rest.Marshal(v); err != nil {
-			return fmt.Errorf("%s %s: %w", r.method, r.path, unencodable(err))
+			return r.failed(unencodable(err), api.EffectNone)
 		}
 	}
 	return c.call(ctx, r, result)
@@ -426,7 +434,7 @@ var errResponse = errors.New("unexpected answer")
 func (c *Client) send(ctx context.Context, to *node, r request,
 	patience time.Duration) (response []byte, header http.Header, err error) {
 
-	err = c.whileAlive(ctx, to, func(ctx context.Context, silence *watchdog) error {
+	err = c.whileAlive(ctx, to, &r, func(ctx context.Context, silence *watchdog) error {
 		due := time.Now().Add(r.expected())
 		if patience > 0 {
 			r.abandonAfter = r.expected() + patience

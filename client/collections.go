@@ -25,7 +25,7 @@ func (c collections) Create(ctx context.Context, name string, config api.Collect
 	}
 	body, err := rest.MarshalCollection(&config)
 	if err != nil {
-		return err
+		return withoutEffect(err)
 	}
 	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(name, ""), body), nil)
 }
@@ -101,12 +101,11 @@ func (c collections) CreateFieldIndex(ctx context.Context, collection, field str
 	if wait {
 		r.wait = backgroundWait
 	}
-	for { // the server waits only as long as one request may take
-		err = c.tell(ctx, r, rest.FieldIndexOf(field, schema), &result)
-		if err != nil || !wait || !result.Pending {
-			return result, err
-		}
+	err = c.tell(ctx, r, rest.FieldIndexOf(field, schema), &result)
+	for err == nil && wait && result.Pending { // the server waits only as long as one request may take
+		err = withEffect(c.tell(ctx, r, rest.FieldIndexOf(field, schema), &result), api.EffectUnknown)
 	}
+	return result, err
 }
 
 func (c collections) DeleteFieldIndex(ctx context.Context, collection, field string) (result api.UpdateResult, err error) {
@@ -123,9 +122,10 @@ func (c collections) CreateVectorName(ctx context.Context, collection, name stri
 		return result, err
 	}
 	body, err := rest.NewVectorsOf(v)
-	if err == nil {
-		err = c.change(ctx, http.MethodPut, vectorPath(collection, name), body, &result)
+	if err != nil {
+		return result, withoutEffect(err)
 	}
+	err = c.change(ctx, http.MethodPut, vectorPath(collection, name), body, &result)
 	return result, err
 }
 
@@ -150,7 +150,7 @@ func (c collections) ChangeModel(ctx context.Context, name string, change api.Mo
 	}
 	body, err := rest.Marshal(change)
 	if err != nil {
-		return err
+		return withoutEffect(err)
 	}
 	var begun bool
 	return c.call(ctx, writeOnce(http.MethodPut, collectionPath(name, "/model"), body), &begun)

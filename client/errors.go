@@ -15,15 +15,17 @@ import (
 	"github.com/vectord/vectord/internal/wire"
 )
 
-// Error is an error that the server returned. api.KindOf and api.CodeOf classify it.
+// Error is an error that the server returned. api.KindOf, api.CodeOf and api.EffectOf classify it.
 type Error struct {
 	Status     int           // HTTP status code; 0 if the error concerns only a part of the request
 	Text       string        // the server's error message
 	Code       api.Code      // more precise than Status; may be empty
 	RetryAfter time.Duration // with 429 and 503: the backoff that the server asked for; 0: none
+	Effect     api.Effect    // whether the call, with all its attempts, may have changed something
 
-	kind     string // from wire.KindHeader; empty: the response had none
-	httpPort int    // with CodeBinaryOff over TCP: where the HTTP API is
+	kind       string // from wire.KindHeader; empty: the response had none
+	partStatus int    // if Status is 0: the status that the part would get as a request of its own
+	httpPort   int    // with CodeBinaryOff over TCP: where the HTTP API is
 }
 
 func (e *Error) Error() string {
@@ -39,25 +41,38 @@ func (e *Error) Unwrap() error {
 	if !ok {
 		kind = e.inferKind()
 	}
-	return &api.Error{Kind: kind, Text: e.Text, Code: e.Code, RetryAfter: e.RetryAfter}
+	return &api.Error{Kind: kind, Text: e.Text, Code: e.Code, RetryAfter: e.RetryAfter, Effect: e.Effect}
 }
+
+// Is reports whether target is ErrOutcomeUnknown, and that holds for e.
+func (e *Error) Is(target error) bool { return isUnknown(target, e.Effect) }
+
+// RequestError names the HTTP request that has failed.
+type RequestError struct {
+	Method, Path string
+	Err          error
+}
+
+func (e *RequestError) Error() string { return e.Method + " " + e.Path + ": " + e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e *RequestError) Unwrap() error { return e.Err }
 
 // inferKind returns the kind of an error that names none. It may concern one item of a batch, or
 // come from a proxy.
 func (e *Error) inferKind() api.Kind {
-	if kind, ok := kindsOfStatus[e.Status]; ok {
+	if kind, ok := kindsOfCodes[e.Code]; ok && e.Status == 0 {
 		return kind
 	}
-	switch {
-	case e.Status >= http.StatusInternalServerError:
+
+	status := cmp.Or(e.Status, e.partStatus)
+	if kind, ok := kindsOfStatus[status]; ok {
+		return kind
+	}
+	if status >= http.StatusInternalServerError {
 		return api.KindInternal
-	case e.Status != 0:
-		return api.KindInvalid
 	}
-	if kind, ok := kindsOfCodes[e.Code]; ok {
-		return kind
-	}
-	return rest.KindOfText(e.Text)
+	return api.KindInvalid
 }
 
 var kindsOfStatus = map[int]api.Kind{
@@ -78,7 +93,7 @@ var kindsOfStatus = map[int]api.Kind{
 	http.StatusInsufficientStorage:   api.KindNoSpace,
 }
 
-// kindsOfCodes has the refusals of single tasks and calls whose texts do not tell their kind.
+// kindsOfCodes has the refusals of single tasks and calls whose statuses do not tell their kind.
 var kindsOfCodes = map[api.Code]api.Kind{
 	api.CodeLeaseLost:        api.KindConflict,
 	api.CodeTaskTerminal:     api.KindConflict,
@@ -107,7 +122,8 @@ func errorOf(r rest.Refusal) error {
 	if r.Error == "" {
 		return nil
 	}
-	return &Error{Text: r.Error, Code: r.Code, RetryAfter: time.Duration(r.RetryAfterMS) * time.Millisecond}
+	return &Error{Text: r.Error, Code: r.Code, RetryAfter: time.Duration(r.RetryAfterMS) * time.Millisecond,
+		Effect: effectIn(r.Effect, r.HTTPStatus), partStatus: r.HTTPStatus}
 }
 
 // refusal returns the error in the envelope {"status": {"error": text}}. If the response has no
@@ -120,7 +136,8 @@ func refusal(resp *http.Response, response []byte) error {
 		envelope.Status = rest.Refusal{Error: quoted(response)}
 	}
 	e := &Error{Status: resp.StatusCode, Text: envelope.Status.Error, Code: envelope.Status.Code,
-		RetryAfter: retryAfter(resp.Header), kind: resp.Header.Get(wire.KindHeader)}
+		RetryAfter: retryAfter(resp.Header), Effect: effectIn(envelope.Status.Effect, resp.StatusCode),
+		kind: resp.Header.Get(wire.KindHeader)}
 	if ms := envelope.Status.RetryAfterMS; ms > 0 { // more precise than the header
 		e.RetryAfter = time.Duration(ms) * time.Millisecond
 	}

@@ -3,6 +3,7 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -70,9 +71,10 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 	failingSince := time.Now()
 	for attempt := 1; ; attempt++ {
 		at, before, lasted := c.servers.at(), after, time.Duration(0)
-		err := c.whileAlive(ctx, c.servers.list[at], func(alive context.Context, silence *watchdog) error {
+		r := eventsRequest(path, after)
+		err := c.whileAlive(ctx, c.servers.list[at], &r, func(alive context.Context, silence *watchdog) error {
 			silence.start(streamSilenceMax)
-			resp, err := c.open(alive, c.servers.list[at], eventsRequest(path, after))
+			resp, err := c.open(alive, c.servers.list[at], r)
 			if err != nil {
 				return err
 			}
@@ -96,7 +98,7 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 		case stop != nil:
 			return stop
 		case ctx.Err() != nil:
-			return ctx.Err()
+			return withoutEffect(ctx.Err())
 		case err == nil:
 			err = io.ErrUnexpectedEOF // the server is stopping
 		}
@@ -107,10 +109,10 @@ func follow[E any](ctx context.Context, c *Client, path string, after uint64, f 
 			err = errHangs // which counts as an attempt, because the next one gets no more time
 		}
 		if !retryable(err) || c.givesUp(attempt, failingSince, err) {
-			return fmt.Errorf("GET %s: %w", path, err)
+			return r.failed(err, api.EffectNone)
 		}
 		if err := service.Sleep(ctx, c.moveOn(at, attempt, err)); err != nil {
-			return err
+			return withoutEffect(err)
 		}
 	}
 }
@@ -156,6 +158,8 @@ func readEvent[E any](kind string, data []byte) (event E, err error) {
 		err = rest.Unmarshal(data, &event)
 	}
 	if err == nil {
+		r.HTTPStatus = cmp.Or(r.HTTPStatus, http.StatusServiceUnavailable) // the next connection tells more
+		r.Effect = api.EffectNone.String()
 		err = errorOf(r)
 	}
 	if kind := api.KindOf(err); err != nil && (kind == api.KindClosed || kind == api.KindTimeout) {

@@ -40,7 +40,7 @@ func TestEvents(t *testing.T) {
 			n, _ := strconv.Atoi(after)
 			fmt.Fprint(w, event(n+1, api.TaskRunning)) // and then the connection breaks
 		case "2":
-			fmt.Fprint(w, "event: error\ndata: {\"error\":\"out of luck\"}\n\n")
+			fmt.Fprint(w, "event: error\ndata: {\"error\":\"out of luck\",\"http_status\":500}\n\n")
 		}
 	}))
 	defer s.Close()

@@ -125,7 +125,7 @@ func (c memories) forget(ctx context.Context, collection string, s *api.MemorySe
 	}
 	body, err := rest.MarshalMemorySelector(s)
 	if err != nil {
-		return 0, err
+		return 0, withoutEffect(err)
 	}
 	var result struct {
 		Deleted int `json:"deleted"`

@@ -72,7 +72,7 @@ func (c points) SearchBatch(ctx context.Context, collection string, queries []ap
 		return nil, err
 	}
 	if len(results) != len(queries) {
-		return nil, fmt.Errorf("%w: %d queries have %d results", errResponse, len(queries), len(results))
+		return nil, withoutEffect(fmt.Errorf("%w: %d queries have %d results", errResponse, len(queries), len(results)))
 	}
 	hits := make([][]api.Hit, len(results))
 	for i := range results {
@@ -113,7 +113,8 @@ func (c points) Matrix(ctx context.Context, collection string, m api.Matrix) ([]
 	if err := c.read(ctx, collection, "/points/search/matrix/offsets", body, err, &result); err != nil {
 		return nil, err
 	}
-	return result.Rows()
+	rows, err := result.Rows()
+	return rows, withoutEffect(err)
 }
 
 func (c points) Map(ctx context.Context, collection string, m api.MapRequest) (api.PointMap, error) {
@@ -176,16 +177,19 @@ func (c *Client) Load(ctx context.Context, collection string, points []api.Point
 	}
 	body, err := m.MarshalMsg(make([]byte, 0, m.Msgsize()))
 	if err != nil {
-		return api.UpdateResult{}, err
+		return api.UpdateResult{}, withoutEffect(err)
 	}
 	r := write(http.MethodPut, collectionPath(collection, "/points?wait=true"), body, o)
 	r.header = http.Header{"Content-Type": {wire.UpsertType}}
 	var result api.UpdateResult
 	err = c.call(ctx, r, &result)
-	if api.CodeOf(err) == api.CodeBinaryOff {
-		return c.upsert(ctx, collection, points, o)
+	if api.CodeOf(err) != api.CodeBinaryOff {
+		return result, err
 	}
-	return result, err
+
+	lost := mayHaveEffect(err)
+	result, err = c.upsert(ctx, collection, points, o)
+	return result, afterLoss(err, lost)
 }
 
 // upsert is Load with JSON.

@@ -17,7 +17,13 @@ const purgePause = 250 * time.Millisecond
 // The purge continues after an error, and when ctx ends.
 func (c *Client) Purge(ctx context.Context) error {
 	var p api.Purge
-	err := c.call(ctx, request{method: http.MethodPost, path: "/purge?wait=false"}, &p) // a second purge does no harm
+	if err := c.change(ctx, http.MethodPost, "/purge?wait=false", nil, &p); err != nil { // a second purge does no harm
+		return err
+	}
+	return withEffect(c.awaitPurge(ctx, p), api.EffectUnknown)
+}
+
+func (c *Client) awaitPurge(ctx context.Context, p api.Purge) (err error) {
 	for requested := p.RequestedAt; err == nil; {
 		if done, blocked := p.Done(requested); blocked != nil {
 			return &Error{Status: http.StatusConflict, Text: blocked.Error(), Code: api.CodePurgeBlocked}

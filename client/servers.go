@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
@@ -57,21 +56,6 @@ func (s *servers) next(at uint32, attempt int, err error) time.Duration {
 		return backoff.After(attempt / n)
 	}
 	return retryDelay(attempt/n, err)
-}
-
-// withoutEffect reports whether a failed request certainly has no effect, neither now nor later.
-func withoutEffect(err error) bool {
-	switch status := StatusOf(err); status {
-	case 0:
-		var network *net.OpError
-		return errors.As(err, &network) && network.Op == "dial"
-	case http.StatusServiceUnavailable:
-		return api.CodeOf(err) == api.CodeNotLeader
-	case http.StatusInsufficientStorage:
-		return true
-	default:
-		return status < 500 && status != http.StatusRequestTimeout
-	}
 }
 
 // node is a server of the cluster.

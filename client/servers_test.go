@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	notLeader = `{"status":{"error":"no","code":"not_leader"}}`
+	notLeader = `{"status":{"error":"no","code":"not_leader","effect":"none"}}`
 	noCode    = `{"status":{"error":"no"}}`
 )
 

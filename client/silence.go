@@ -107,14 +107,23 @@ func transferTime(bytes, bytesPerSecond int64) time.Duration {
 	return time.Duration(bytes) * time.Second / time.Duration(bytesPerSecond)
 }
 
-// whileAlive calls exchange, which talks to a server. If the server hangs or the watchdog strikes,
-// the context of exchange ends, and the error is errHangs or errSilent.
-func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(context.Context, *watchdog) error) error {
+// whileAlive calls exchange, which sends r to a server. If the server hangs or the watchdog
+// strikes, the context of exchange ends, and the error is errHangs or errSilent. It gives each
+// error the effect of the attempt.
+func (c *Client) whileAlive(ctx context.Context, with *node, r *request,
+	exchange func(context.Context, *watchdog) error) error {
+
 	watched, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 
 	var conn atomic.Pointer[net.Conn]
-	trace := &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { conn.Store(&got.Conn) }}
+	var used connections
+	trace := &httptrace.ClientTrace{
+		GetConn: func(string) { used.asked.Store(true) },
+		GotConn: func(got httptrace.GotConnInfo) {
+			used.got.Add(1)
+			conn.Store(&got.Conn)
+		}}
 	checks := time.AfterFunc(hangsAfter, func() {
 		for !c.hangs(watched, with, conn.Load()) {
 			if service.Sleep(watched, hangsAfter) != nil {
@@ -129,9 +138,9 @@ func (c *Client) whileAlive(ctx context.Context, with *node, exchange func(conte
 	defer silence.stop()
 	err := exchange(httptrace.WithClientTrace(watched, trace), silence)
 	if err != nil && ctx.Err() == nil && watched.Err() != nil {
-		return context.Cause(watched)
+		err = context.Cause(watched)
 	}
-	return err
+	return used.judge(r, err)
 }
 
 // hangs reports whether a request waits in vain. conn is its connection, or nil if it has none yet.

@@ -288,7 +288,7 @@ func TestSilentFrames(t *testing.T) {
 			c := &TCP{requests: map[uint64]*tcpRequest{}}
 			m := &wire.Search{Using: strings.Repeat("x", requestBytes)}
 			start := func(t transport, done func([]api.Hit, error)) { t.search(m, done) }
-			testutil.Must(t, send(c, false, start, func([]api.Hit, error) {}))
+			testutil.Must(t, send(c, false, start, func([]api.Hit, bool, error) {}))
 
 			began := time.Now()
 			c.serve(newFrameTransport(ours, false))

@@ -43,10 +43,10 @@ func (c snapshots) Download(ctx context.Context, collection, name string, w io.W
 	r := request{method: http.MethodGet, path: snapshotsPath(collection, "/"+url.PathEscape(name))}
 	resp, err := c.open(ctx, c.servers.list[c.servers.at()], r)
 	if err != nil {
-		return err
+		return withoutEffect(err)
 	}
 	_, err = io.Copy(w, resp.Body)
-	return errors.Join(err, resp.Body.Close())
+	return withoutEffect(errors.Join(err, resp.Body.Close()))
 }
 
 func (c snapshots) Delete(ctx context.Context, collection, name string) error {
@@ -80,11 +80,12 @@ func (c snapshots) Upload(ctx context.Context, collection string, file io.Reader
 		return err
 	}
 	b := frame.Bytes()
-	resp, err := c.open(ctx, c.servers.list[c.servers.at()], request{method: http.MethodPost, path: path,
+	r := request{method: http.MethodPost, path: path, mutating: true,
 		header: http.Header{"Content-Type": {form.FormDataContentType()}},
-		stream: io.MultiReader(bytes.NewReader(b[:head]), file, bytes.NewReader(b[head:]))})
+		stream: io.MultiReader(bytes.NewReader(b[:head]), file, bytes.NewReader(b[head:]))}
+	resp, err := c.open(ctx, c.servers.list[c.servers.at()], r)
 	if err != nil {
-		return err
+		return new(connections).judge(&r, err)
 	}
-	return resp.Body.Close()
+	return withEffect(resp.Body.Close(), api.EffectUnknown)
 }

@@ -105,7 +105,7 @@ func (c states) Wait(ctx context.Context, key string, since uint64, wait time.Du
 	}
 	version, err := strconv.ParseUint(strings.Trim(header.Get("ETag"), `W/"`), 10, 64)
 	if err != nil {
-		return api.State{}, false, fmt.Errorf("%w: ETag %q", errResponse, header.Get("ETag"))
+		return api.State{}, false, withoutEffect(fmt.Errorf("%w: ETag %q", errResponse, header.Get("ETag")))
 	}
 	state := api.State{Key: key, Version: version, Value: value, ContentType: header.Get("Content-Type")}
 	if at, err := http.ParseTime(header.Get("Last-Modified")); err == nil {

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -23,15 +24,24 @@ type tasks struct{ *Client }
 func taskPath(id api.TaskID, rest string) string { return "/tasks/" + id.String() + rest }
 
 // Submit gives a new idempotency key to each task that has none. So it can send all tasks again if
-// the connection breaks.
+// the connection breaks. The error of its request is a *Partial[api.Submitted], and so is the Err
+// of a task that may be stored.
 func (c tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if err := arguments.Tasks(&tasks); err != nil {
 		return nil, err
 	}
-	return c.submit(ctx, queue, tasks)
+
+	send := func(ctx context.Context, tasks []api.NewTask) ([]api.Submitted, error) {
+		results, err := c.submit(ctx, queue, tasks)
+		if err != nil {
+			results = failAll(make([]api.Submitted, len(tasks)), errInSubmitted, err)
+		}
+		return results, err
+	}
+	return manyItems[api.NewTask, api.Submitted]{tasks, send, errInSubmitted}.run(ctx)
 }
 
-// submit is Submit for tasks that it may change.
+// submit makes one request. It writes the new keys into tasks.
 func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	// checkPath would report a missing queue, but a submission creates its queue.
 	if err := api.CheckName("queue", queue); err != nil {
@@ -43,18 +53,20 @@ func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([
 		}
 	}
 	var result rest.SubmittedTasks
-	if err := c.change(ctx, http.MethodPost, queuePath(queue, "/tasks"), rest.NewTasks{Tasks: &tasks}, &result); err != nil {
+	var lost bool
+	r := request{method: http.MethodPost, path: queuePath(queue, "/tasks"), mutating: true, lost: &lost}
+	if err := c.tell(ctx, r, rest.NewTasks{Tasks: &tasks}, &result); err != nil {
 		return nil, err
 	}
 	if len(result.Tasks) != len(tasks) {
-		return nil, fmt.Errorf("%w: %d tasks have %d results", errResponse, len(tasks), len(result.Tasks))
+		return nil, r.failed(fmt.Errorf("%w: %d tasks have %d results", errResponse, len(tasks), len(result.Tasks)), api.EffectUnknown)
 	}
 	out := make([]api.Submitted, len(tasks))
-	for i, t := range result.Tasks {
-		if t.Error == "" {
+	for i := range result.Tasks {
+		if t := &result.Tasks[i]; t.Error == "" {
 			out[i] = t.Submitted
 		} else {
-			out[i].Err = errorOf(rest.Refusal{Error: t.Error, Code: t.Code, RetryAfterMS: t.RetryAfterMS})
+			out[i].Err = afterLoss(errorOf(t.Refusal()), lost)
 		}
 	}
 	return out, nil
@@ -136,15 +148,16 @@ func (c tasks) callOne(ctx context.Context, call api.TaskCall) (api.CallOutcome,
 	return outcomeOf(&result), nil
 }
 
+// Call fails with a *Partial[api.CallOutcome] if one of its requests fails.
 func (c tasks) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	if err := arguments.Calls(&calls); err != nil {
 		return nil, err
 	}
-	return c.callAll(ctx, calls)
+	return manyItems[api.TaskCall, api.CallOutcome]{calls, c.callAll, errInOutcome}.run(ctx)
 }
 
 // callAll sends heartbeats, completions or releases in one request, and calls of other or mixed
-// kinds one after the other.
+// kinds one after the other. It works like manyItems.send.
 func (c tasks) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
 	if len(calls) > 0 && !slices.ContainsFunc(calls, func(t api.TaskCall) bool { return t.Kind != calls[0].Kind }) {
 		switch calls[0].Kind {
@@ -160,26 +173,34 @@ func (c tasks) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOut
 	for i := range calls {
 		var err error
 		outcomes[i], err = c.callOne(ctx, calls[i])
-		if status := StatusOf(err); err != nil && (status < http.StatusBadRequest || status >= http.StatusTooManyRequests) {
-			return nil, err
-		}
 		outcomes[i].Err = err
+		if status := StatusOf(err); err != nil && (status < http.StatusBadRequest || status >= http.StatusTooManyRequests) {
+			failAll(outcomes[i+1:], errInOutcome, errNotSent)
+			return outcomes, err
+		}
 	}
 	return outcomes, nil
 }
 
+var errNotSent = api.Errorf(api.KindInternal, "not sent, because an earlier request has failed")
+
 // callTasks sends a body with n calls, and returns the outcome of each.
 func (c tasks) callTasks(ctx context.Context, path string, body any, n int) ([]api.CallOutcome, error) {
 	var result rest.Outcomes
-	if err := c.change(ctx, http.MethodPost, path, body, &result); err != nil {
-		return nil, err
+	var lost bool
+	r := request{method: http.MethodPost, path: path, mutating: true, lost: &lost}
+	err := c.tell(ctx, r, body, &result)
+	if err == nil && len(result.Tasks) != n {
+		err = r.failed(fmt.Errorf("%w: %d calls have %d results", errResponse, n, len(result.Tasks)), api.EffectUnknown)
 	}
-	if len(result.Tasks) != n {
-		return nil, fmt.Errorf("%w: %d calls have %d results", errResponse, n, len(result.Tasks))
-	}
+
 	outcomes := make([]api.CallOutcome, n)
+	if err != nil {
+		return failAll(outcomes, errInOutcome, err), err
+	}
 	for i := range result.Tasks {
 		outcomes[i] = outcomeOf(&result.Tasks[i])
+		outcomes[i].Err = afterLoss(outcomes[i].Err, lost)
 	}
 	return outcomes, nil
 }
@@ -295,18 +316,36 @@ func (c tasks) redrive(ctx context.Context, queue string, body rest.Redrive) (in
 	return result.Redriven, err
 }
 
+// Change fails with a *Partial[int] if one of its requests fails.
 func (c tasks) Change(ctx context.Context, t api.TaskChange) (changed int, err error) {
 	if err := arguments.Accept(&t); err != nil {
 		return 0, err
 	}
+	counts, err := c.changeAll(ctx, t, nil, false)
+	for _, n := range counts {
+		changed += n
+	}
+	return changed, err
+}
+
+// changeAll appends the number of changed tasks of each request to counts. lost says whether its
+// first request may have taken effect before.
+func (c tasks) changeAll(ctx context.Context, t api.TaskChange, counts []int, lost bool) ([]int, error) {
 	for {
 		var result rest.ChangedTasks
 		if err := c.changeOnce(ctx, http.MethodPost, "/tasks/change", t, &result); err != nil {
-			return changed, err
+			lost = lost || mayHaveEffect(err)
+			p := &Partial[int]{Stored: maps.Collect(slices.All(counts)), NotStored: []int{len(counts)}, err: err}
+			if lost {
+				p.Unknown, p.NotStored = p.NotStored, nil
+			}
+			p.resume = func(ctx context.Context) ([]int, error) { return c.changeAll(ctx, t, slices.Clone(counts), lost) }
+			return counts, p
 		}
-		changed += result.Changed
+
+		counts, lost = append(counts, result.Changed), false
 		if result.NextAfter == nil {
-			return changed, nil
+			return counts, nil
 		}
 		t.Select.After = *result.NextAfter
 	}

@@ -302,7 +302,7 @@ func TestTasks(t *testing.T) {
 		{Err: &api.Error{Kind: api.KindOverloaded, Code: api.CodeQueueFull, Text: "full",
 			RetryAfter: time.Second}}}
 	responses, err := c.Tasks().Submit(ctx, "q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
-	f("submit", responses, err, []api.Submitted{m.responses[0], {Err: &Error{Text: "Too many requests: full", Code: api.CodeQueueFull, RetryAfter: time.Second}}},
+	f("submit", responses, err, []api.Submitted{m.responses[0], {Err: &Error{partStatus: 429, Text: "Too many requests: full", Code: api.CodeQueueFull, RetryAfter: time.Second}}},
 		"q", []api.NewTask{newTask, {IdempotencyKey: "j"}})
 
 	held := api.Task{ID: id, Queue: "q", Status: api.TaskRunning, NewTask: newTask, CreatedAt: 1, UpdatedAt: 2, Attempt: 1, Agent: "b", LeaseID: 1<<63 + 5,
@@ -384,18 +384,18 @@ func TestTasks(t *testing.T) {
 	m.outcomes = []api.CallOutcome{{Err: api.Refuse(api.KindConflict, api.CodeLeaseLost, "gone")},
 		{Status: api.TaskRunning, LeaseExpiresAt: 4}}
 	outcomes, err := c.Tasks().Call(ctx, []api.TaskCall{{Kind: api.CallHeartbeat, ID: id, LeaseID: 1}, {Kind: api.CallHeartbeat, ID: other, LeaseID: 2}})
-	f("heartbeats", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+	f("heartbeats", outcomes, err, []api.CallOutcome{{Err: &Error{partStatus: 409, Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
 	calls = []api.TaskCall{{Kind: api.CallComplete, ID: id, LeaseID: 1, Result: json.RawMessage(`1`)},
 		{Kind: api.CallComplete, ID: other, LeaseID: 2, Effects: api.Effects{Tasks: map[string][]api.NewTask{"q": {newTask}}}}}
 	m.outcomes[1] = api.CallOutcome{Status: api.TaskCompleted, Tasks: []api.TaskID{id}}
 	outcomes, err = c.Tasks().Call(ctx, calls)
-	f("completions", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+	f("completions", outcomes, err, []api.CallOutcome{{Err: &Error{partStatus: 409, Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
 	calls = []api.TaskCall{{Kind: api.CallRelease, ID: id, LeaseID: 1}, {Kind: api.CallRelease, ID: other, LeaseID: 2}}
 	m.outcomes[1] = api.CallOutcome{Status: api.TaskQueued}
 	outcomes, err = c.Tasks().Call(ctx, calls)
-	f("releases", outcomes, err, []api.CallOutcome{{Err: &Error{Text: "Wrong input: gone",
+	f("releases", outcomes, err, []api.CallOutcome{{Err: &Error{partStatus: 409, Text: "Wrong input: gone",
 		Code: api.CodeLeaseLost}}, m.outcomes[1]}, calls)
 	if _, err := c.Tasks().CallOne(ctx, api.TaskCall{}); err == nil {
 		t.Error("a call without a kind was sent")

@@ -119,8 +119,9 @@ type TCP struct {
 
 // tcpRequest is a request without a response. The caller that removes it from TCP.requests ends it.
 type tcpRequest struct {
-	start func(transport) // sends it; called again for each new transport
-	fail  func(error)     // ends it without a response; the caller must not hold TCP.mu
+	start  func(transport) // sends it; called again for each new transport
+	fail   func(error)     // ends it without a response; the caller must not hold TCP.mu
+	starts int             // how often start was called
 }
 
 // ErrClosed is returned by the calls of a closed client.
@@ -149,7 +150,7 @@ func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
 	c.tasks, c.calls = newTaskBatcher(c), newCallBatcher(c)
 	t, credits, err := c.dialFirst(ctx)
 	if err != nil {
-		return nil, err
+		return nil, withoutEffect(err)
 	}
 	c.frames = make(chan struct{}, max(1, min(credits-1, tcpFramesMax))) // a ping needs a credit too
 	go c.run(t)
@@ -172,8 +173,7 @@ func (c *TCP) dialFirst(ctx context.Context) (t transport, credits int, err erro
 	}
 }
 
-// Close closes the connection. Calls without a response return ErrClosed, and it is unknown whether
-// they took effect.
+// Close closes the connection. Calls without a response return ErrClosed.
 func (c *TCP) Close() error {
 	c.closeOne.Do(func() {
 		close(c.closed)
@@ -237,7 +237,7 @@ func (c *TCP) attempts(err error) int {
 	}
 
 	// A proxy for TCP has no status. If it reaches no server, it closes the connection.
-	mayBeCluster := len(c.servers) > 1 || absent(err) || StatusOf(err) == 0 && !withoutEffect(err)
+	mayBeCluster := len(c.servers) > 1 || absent(err) || StatusOf(err) == 0 && !isDialError(err)
 	if mayBeCluster {
 		return DefaultClusterAttempts
 	}
@@ -336,7 +336,7 @@ func (c *TCP) pingIdle(stop <-chan struct{}) {
 }
 
 func (c *TCP) sendPing() {
-	_ = send(c, false, transport.ping, func(struct{}, error) {}) // fails when the client is closed
+	_ = send(c, false, transport.ping, func(struct{}, bool, error) {}) // fails when the client is closed
 }
 
 // watchSilence closes a transport whose server owes a response but stays silent.
@@ -376,8 +376,9 @@ func (c *TCP) awaitsResponse() bool {
 
 // send sends a request by calling start with the current transport, and with each later one until
 // there is a response. Then it calls done once, without locks. If credit is true, the caller has
-// put a value into c.frames, which is removed before done is called.
-func send[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(R, error)) error {
+// put a value into c.frames, which is removed before done is called. lost is true if the request
+// was sent on a transport that has delivered no response.
+func send[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(_ R, lost bool, _ error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.failed != nil {
@@ -388,26 +389,28 @@ func send[R any](c *TCP, credit bool, start func(transport, func(R, error)), don
 }
 
 // sendLocked is like send, but the caller holds mu and has checked that the client has not failed.
-func sendLocked[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(R, error)) {
+func sendLocked[R any](c *TCP, credit bool, start func(transport, func(R, error)), done func(R, bool, error)) {
 	c.lastID++
 	id := c.lastID
-	finish := func(result R, err error) {
+	r := &tcpRequest{}
+	finish := func(result R, lost bool, err error) {
 		if credit {
 			<-c.frames
 			defer c.flush()
 		}
-		done(result, err)
+		done(result, lost, err)
 	}
 	responded := func(result R, err error) {
 		if c.remove(id) {
 			c.leaveIfCutOff(err)
-			finish(result, err)
+			finish(result, r.starts > 1, err)
 		}
 	}
-	r := &tcpRequest{
-		start: func(t transport) { start(t, responded) },
-		fail:  func(err error) { finish(*new(R), err) },
+	r.start = func(t transport) {
+		r.starts++
+		start(t, responded)
 	}
+	r.fail = func(err error) { finish(*new(R), r.starts > 0, err) }
 	c.requests[id] = r
 	if c.transport != nil {
 		r.start(c.transport)
@@ -436,13 +439,14 @@ func (c *TCP) flush() {
 // fail ends the client: all current and later calls return err.
 func (c *TCP) fail(err error) {
 	c.mu.Lock()
-	c.failed = err
+	c.failed = withoutEffect(err)
 	c.mu.Unlock()
 	c.failRequests(err)
 }
 
 // failRequests ends all requests, tasks and calls without a response with err.
 func (c *TCP) failRequests(err error) {
+	err = withoutEffect(err) // each request knows whether it was sent
 	c.mu.Lock()
 	requests := c.requests
 	c.requests = map[uint64]*tcpRequest{}
@@ -463,11 +467,16 @@ func (c *TCP) failRequests(err error) {
 // refusal. kind names the request in errors, and decides whether it needs a credit.
 func roundTrip[R any](ctx context.Context, c *TCP, kind wire.FrameType, start func(transport, func(R, error))) (R, error) {
 	credit := kind != wire.FrameLease && kind != wire.FramePing
+	writes := kind == wire.FrameLease || kind == wire.FrameUpsert
+	perhaps := false // whether an attempt may have taken effect
 	for attempt := 1; ; attempt++ {
 		result, err := roundTripOnce(ctx, c, credit, start)
 		if err == nil {
 			return result, nil
 		}
+		perhaps = perhaps || writes && mayHaveEffect(err)
+		err = withEffect(err, unknownIf(perhaps))
+
 		if StatusOf(err) == 0 || attempt >= c.attempts(err) || !retryable(err) || ctx.Err() != nil {
 			return result, fmt.Errorf("%s: %w", kind, err)
 		}
@@ -477,37 +486,44 @@ func roundTrip[R any](ctx context.Context, c *TCP, kind wire.FrameType, start fu
 	}
 }
 
+// roundTripOnce makes one attempt. If ctx ends later, the request stays on its way.
 func roundTripOnce[R any](ctx context.Context, c *TCP, credit bool, start func(transport, func(R, error))) (none R, err error) {
 	if credit {
 		select {
 		case c.frames <- struct{}{}:
 		case <-ctx.Done():
-			return none, ctx.Err()
+			return none, withoutEffect(ctx.Err())
 		case <-c.closed:
-			return none, ErrClosed
+			return none, withoutEffect(ErrClosed)
 		}
 	}
 	type response struct {
 		result R
+		lost   bool
 		err    error
 	}
 	responded := make(chan response, 1)
-	if err := send(c, credit, start, func(result R, err error) { responded <- response{result, err} }); err != nil {
+	done := func(result R, lost bool, err error) { responded <- response{result, lost, err} }
+	if err := send(c, credit, start, done); err != nil {
 		if credit {
 			<-c.frames
 		}
 		return none, err
 	}
+
+	var r response
 	select {
-	case r := <-responded:
-		return r.result, r.err
+	case r = <-responded:
 	case <-ctx.Done():
 		if len(responded) == 0 {
 			return none, ctx.Err()
 		}
-		r := <-responded // prefer the response, which may have leased tasks
-		return r.result, r.err
+		r = <-responded // prefer the response, which may have leased tasks
 	}
+	if r.lost {
+		return r.result, withEffect(r.err, api.EffectUnknown)
+	}
+	return r.result, r.err
 }
 
 // Ping returns when the server has answered.
@@ -568,7 +584,7 @@ func (c *TCP) Upsert(ctx context.Context, collection string, points []api.Point)
 // Vectors of Select.
 func (c *TCP) Search(ctx context.Context, collection string, q api.Query) ([]api.Hit, error) {
 	if q.Nearest == nil || q.Nearest.ID != nil {
-		return nil, errors.New("search: only the nearest points of a vector can be asked for over TCP")
+		return nil, withoutEffect(errors.New("search: only the nearest points of a vector can be asked for over TCP"))
 	}
 	m := &wire.Search{
 		Collection:     collection,
@@ -584,7 +600,7 @@ func (c *TCP) Search(ctx context.Context, collection string, q api.Query) ([]api
 	if !q.Filter.Empty() {
 		filter, err := q.Filter.MarshalJSON()
 		if err != nil {
-			return nil, fmt.Errorf("search: filter: %w", err)
+			return nil, withoutEffect(fmt.Errorf("search: filter: %w", err))
 		}
 		m.Filter = filter
 	}

@@ -212,7 +212,7 @@ func sendFrame[R any](t *frameTransport, kind wire.FrameType, m wire.Marshaler, 
 	var err error
 	before := len(t.unsent)
 	if t.unsent, err = wire.AppendFrame(t.unsent, kind, flags, t.lastID, m); err != nil {
-		go received(nil, err) // the caller holds the client's lock
+		go received(nil, withoutEffect(err)) // the caller holds the client's lock
 		return
 	}
 	bytes = int64(len(t.unsent) - before)
@@ -333,5 +333,5 @@ func refusalIn(body []byte) error {
 
 func refusalOf(e *wire.Error) *Error {
 	return &Error{Status: e.Status, Code: api.Code(e.Code), Text: e.Text, RetryAfter: e.RetryAfter(),
-		httpPort: e.HTTPPort}
+		Effect: effectIn(e.Effect, e.Status), httpPort: e.HTTPPort}
 }

@@ -209,7 +209,7 @@ func broken(err error) bool {
 }
 
 // withStatus returns an *Error with a status, as the TCP protocol would, or nil for nil. Over HTTP,
-// the error of one of several items has no status. It gets the status that most such errors have.
+// the error of one of several items has no status. It gets the status in its http_status.
 func withStatus(err error) error {
 	if err == nil {
 		return nil
@@ -222,14 +222,7 @@ func withStatus(err error) error {
 		return e
 	}
 	e.kind = wire.KindName(api.KindOf(e)) // which the status must not change
-	switch {
-	case e.RetryAfter > 0:
-		e.Status = http.StatusTooManyRequests
-	case e.Code != "":
-		e.Status = http.StatusConflict
-	default:
-		e.Status = http.StatusBadRequest
-	}
+	e.Status = cmp.Or(e.partStatus, http.StatusBadRequest)
 	return e
 }
 
@@ -248,10 +241,15 @@ func together[T, R any](items []T, send func([]T) ([]R, error), refused func(err
 	if len(items) == 1 {
 		return []R{refused(err)}, nil
 	}
+	if mayHaveEffect(err) { // later refusals would hide that
+		return nil, err
+	}
+
+	results = nil
 	for i := range items {
 		one, err := together(items[i:i+1], send, refused)
 		if err != nil {
-			return nil, err
+			return nil, afterLoss(err, i > 0)
 		}
 		results = append(results, one...)
 	}
@@ -320,7 +318,7 @@ func (t *httpTransport) callAll(heartbeats bool, messages []wire.Call) ([]api.Ca
 		outcome.Err = withStatus(outcome.Err)
 		outcomes[at[i]] = outcome
 	}
-	return outcomes, err
+	return outcomes, afterLoss(err, len(calls) < len(messages)) // an error drops the other outcomes
 }
 
 // lease may respond before the wait is over. TCP.Lease then asks again.

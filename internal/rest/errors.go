@@ -174,17 +174,3 @@ const (
 	PrefixForbidden     = "Forbidden: "
 	PrefixInternalError = "Service internal error: "
 )
-
-// KindOfText returns the kind of an error from the beginning of its text. Where several kinds share
-// a beginning, it returns the most general one.
-func KindOfText(text string) api.Kind {
-	for prefix, kind := range map[string]api.Kind{PrefixValidation: api.KindUnprocessable,
-		PrefixNotFound: api.KindNotFound, PrefixTooMany: api.KindOverloaded, PrefixNoMemory: api.KindNoMemory,
-		PrefixNoSpace: api.KindNoSpace, PrefixTimeout: api.KindTimeout, PrefixUnavailable: api.KindClosed,
-		PrefixForbidden: api.KindDenied, PrefixInternalError: api.KindInternal} {
-		if strings.HasPrefix(text, prefix) {
-			return kind
-		}
-	}
-	return api.KindInvalid
-}
