@@ -298,7 +298,9 @@ func interpret(err error) api.TaskCall {
 	if fail, ok := errors.AsType[*Fail](err); ok {
 		e.Code, call.Final = cmp.Or(fail.Code, codeFailed), true
 	} else if ofStep {
-		e.Message = strings.TrimPrefix(e.Message, fmt.Sprintf("step %q: ", step.Step))
+		if err == error(step) { //nolint:errorlint // the text of a wrapper must stay
+			e.Message = step.Message // e.Step names the step
+		}
 	} else if errors.Is(err, ErrCancelled) {
 		e.Code, call.Final = api.ErrorCancelled, true
 	} else if retry, ok := errors.AsType[*Retry](err); ok {
