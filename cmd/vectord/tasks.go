@@ -1,9 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -428,7 +428,7 @@ type tasksSubmitCmd struct {
 	taskFlags `embed:""`
 	Payload   string        `arg:"" optional:"" help:"JSON for the agent; - reads a payload from each line of the standard input."`
 	Delay     time.Duration `help:"Wait this long before an agent gets the task." placeholder:"TIME"`
-	Key       string        `help:"Idempotency key: a second submission with the same key returns the first task." placeholder:"KEY"`
+	Key       string        `help:"Idempotency key: a second submission with the same key and input returns the first tasks." placeholder:"KEY"`
 	Wait      bool          `help:"Wait until the tasks have ended, and print their results."`
 
 	serverFlags `embed:""`
@@ -443,11 +443,9 @@ func (tasksSubmitCmd) Help() string {
     vectord tasks submit texts - < payloads.jsonl
 
 Prints the ids of the tasks. With --wait, it prints their results instead, in the order of submission, and the exit code is 3 if
-a task has failed or was cancelled.`
+a task has failed or was cancelled. If only some lines are submitted, the error names a --key: with that
+and the same input, the command submits only the others.`
 }
-
-// payloadBytesMax limits a line of the standard input.
-const payloadBytesMax = 2 << 20
 
 // Run submits the tasks.
 func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
@@ -455,67 +453,20 @@ func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
 	if err != nil {
 		return err
 	}
-	task.IdempotencyKey = c.Key
 	if c.Delay < 0 {
 		return fmt.Errorf("--delay: %v is negative", c.Delay)
 	}
-	if c.Delay > 0 {
-		task.RunAt = api.Timestamp(time.Now().Add(c.Delay).UnixMilli())
-	}
-	if c.Payload != "-" {
-		if task.Payload, err = parsePayload(c.Payload); err != nil {
-			return err
-		}
-		return c.submit(s, server, []api.NewTask{task})
-	}
-	if c.Key != "" {
-		return errors.New("--key is for a single task, not for the lines of the standard input")
-	}
-	lines := bufio.NewScanner(s.Stdin)
-	lines.Buffer(nil, payloadBytesMax)
-	var tasks []api.NewTask
-	for n := 1; lines.Scan(); n++ {
-		if !json.Valid(lines.Bytes()) {
-			return fmt.Errorf("line %d of the standard input is not JSON: %.80q", n, lines.Text())
-		}
-		task.Payload = json.RawMessage(lines.Text())
-		if tasks = append(tasks, task); len(tasks) == api.MaxTaskBatch {
-			if err := c.submit(s, server, tasks); err != nil {
-				return err
-			}
-			tasks = nil
-		}
-	}
-	if err := lines.Err(); err != nil {
-		return fmt.Errorf("standard input: %w", err)
-	}
-	if len(tasks) == 0 {
-		return nil
-	}
-	return c.submit(s, server, tasks)
-}
+	task.DelayMS = c.Delay.Milliseconds() // unlike a time, it is the same in a repetition
 
-func (c *tasksSubmitCmd) submit(s *session, server *client.Client, tasks []api.NewTask) error {
-	submitted, err := server.Tasks().Submit(s.Ctx, c.Queue, tasks)
-	if err != nil {
+	sub := submission{session: s, server: server, queue: c.Queue, wait: c.Wait, key: cmp.Or(c.Key, rand.Text())}
+	if c.Payload == "-" {
+		return sub.explain(sub.submitLines(task))
+	}
+	if task.Payload, err = parsePayload(c.Payload); err != nil {
 		return err
 	}
-	var ids []api.TaskID
-	var refused error
-	for i := range submitted {
-		if err := submitted[i].Err; err != nil {
-			refused = errors.Join(refused, fmt.Errorf("task %d: %w", i+1, err))
-			continue
-		}
-		ids = append(ids, submitted[i].TaskID)
-		if !c.Wait {
-			fmt.Fprintln(s.Stdout, submitted[i].TaskID)
-		}
-	}
-	if !c.Wait {
-		return refused
-	}
-	return errors.Join(refused, printResults(s.Ctx, s.Stdout, server, ids))
+	task.IdempotencyKey = sub.key
+	return sub.explain(sub.submit([]api.NewTask{task}))
 }
 
 // printResults waits until each task has ended, and prints its result.
@@ -561,10 +512,13 @@ func (c *changeFlags) run(s *session, server *client.Client, change api.TaskChan
 	changed := 0
 	for _, id := range c.Tasks {
 		n, err := one(id)
-		changed += n
+		if err != nil && changed > 0 {
+			return fmt.Errorf("%s %d tasks, and then for %s: %w", done, changed, id, err)
+		}
 		if err != nil {
 			return err
 		}
+		changed += n
 	}
 	if !none {
 		change.Select, change.AllQueues = selected, selected.Queue == ""

@@ -91,9 +91,6 @@ func suggestFlag(unknown string, flags []*kong.Flag) string {
 	return suggest.Nearest("--"+unknown, similar)
 }
 
-// requestPrefix matches the method and path with which the errors of package client begin.
-var requestPrefix = regexp.MustCompile(`^[A-Z]+ /\S*: `)
-
 // describeError returns the error of a command, and for common mistakes a line with the remedy.
 func describeError(command *kong.Context, err error) string {
 	if serverIsAbsent(command, err) {
@@ -101,7 +98,7 @@ func describeError(command *kong.Context, err error) string {
 			"Coding assistants have their data at --url local."
 	}
 	refused, ok := errors.AsType[*client.Error](err)
-	if !ok || refused.Status/100 != 4 || refused.Text == "" || requestPrefix.ReplaceAllString(err.Error(), "") != refused.Error() {
+	if !ok || refused.Status/100 != 4 || refused.Text == "" || !onlyRefused(err, refused) {
 		return err.Error()
 	}
 	// The command has added nothing, and the method and path mean nothing to its user.
@@ -112,13 +109,31 @@ func describeError(command *kong.Context, err error) string {
 	return text
 }
 
+// onlyRefused reports whether err adds nothing to a refusal, except the method and the path.
+func onlyRefused(err error, refused *client.Error) bool {
+	var bare error = refused
+	if request, ok := errors.AsType[*client.RequestError](err); ok {
+		bare = &client.RequestError{Method: request.Method, Path: request.Path, Err: refused}
+	}
+	return err.Error() == bare.Error()
+}
+
 // serverIsAbsent reports whether the address in --url has refused the connection. Some commands
 // also connect to other addresses.
 func serverIsAbsent(command *kong.Context, err error) bool {
+	request, ok := errors.AsType[*url.Error](err)
+	if !ok || !errors.Is(request, syscall.ECONNREFUSED) {
+		return false
+	}
+	asked, err := url.Parse(request.URL)
+	if err != nil {
+		return false
+	}
+
 	for _, flag := range command.Flags() {
-		if flag.Name == "url" && errors.Is(err, syscall.ECONNREFUSED) {
-			server, parseErr := url.Parse(flag.Target.String())
-			return parseErr == nil && strings.Contains(err.Error(), server.Host)
+		if flag.Name == "url" {
+			server, err := url.Parse(flag.Target.String())
+			return err == nil && server.Host == asked.Host
 		}
 	}
 	return false

@@ -1,0 +1,38 @@
+package main
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/testutil"
+)
+
+func TestSubmissionGoesOn(t *testing.T) {
+	url := start(t, "serve", "--data-dir", t.TempDir(), "--http", "127.0.0.1:0", "--grpc", "", "--tcp", "").url()
+	c, err := client.New(url, client.Options{})
+	testutil.Must(t, err)
+	submit := func(input string, args ...string) (code int, ids []string, stderr string) {
+		var out, errs strings.Builder
+		s := &session{Ctx: t.Context(), Stdin: strings.NewReader(input), Stdout: &sharedWriter{w: &out}, Stderr: &sharedWriter{w: &errs}}
+		code = run(s, append([]string{"tasks", "submit", "q", "-", "--delay", "1h", "--url", url}, args...), nil)
+		return code, strings.Fields(out.String()), errs.String()
+	}
+	lines := strings.Repeat("1\n", 1100)
+
+	code, first, stderr := submit(lines + "{oops\n")
+	advice := regexp.MustCompile(`(?s)line 1101 .*Submitted: 1000\. .*--key (\S+)`).FindStringSubmatch(stderr)
+	if code != exitError || len(first) != 1000 || advice == nil {
+		t.Fatalf("got the exit code %d, %d ids and %q, want an error that names 1000 tasks and a key", code, len(first), stderr)
+	}
+
+	code, all, stderr := submit(lines+"2\n", "--key", advice[1])
+	if code != exitOK || len(all) != 1101 || all[999] != first[999] {
+		t.Fatalf("got the exit code %d, %d ids and %q, want the first ids and 101 more", code, len(all), stderr)
+	}
+	if n, err := c.Tasks().Count(t.Context(), api.TaskScroll{Queue: "q"}); err != nil || n != 1101 {
+		t.Errorf("got %d tasks and the error %v, want 1101", n, err)
+	}
+}
