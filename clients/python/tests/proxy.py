@@ -25,6 +25,9 @@ class Proxy:
         self._faults: dict[socket.socket, int] = {}  # a status, or 0 for silence
         self.outage = 0
         """The status that all requests get, unless it is 0."""
+        self.cut_after: int | None = None
+        """After so many more requests, each takes effect, but its response breaks off."""
+        self._cut: set[socket.socket] = set()
         self.failed: list[bytes] = []
         """The first lines of the requests that a fault has hit."""
         self.passed: list[bytes] = []
@@ -60,6 +63,10 @@ class Proxy:
             begins = line.endswith(b" HTTP/1.1")
             if begins:
                 (self.passed if status is None else self.failed).append(line)
+            if begins and self.cut_after is not None:
+                self.cut_after -= 1
+                if self.cut_after < 0:
+                    self._cut.add(client)
 
             if not status:
                 server.sendall(data)
@@ -69,7 +76,10 @@ class Proxy:
 
     def _pass_answers(self, client: socket.socket, server: socket.socket) -> None:
         while data := server.recv(READ_BYTES):
-            if self._faults.get(client) != 0:
+            if client in self._cut:
+                client.sendall(data[:-1])
+                client.shutdown(socket.SHUT_RDWR)
+            elif self._faults.get(client) != 0:
                 client.sendall(data)
 
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Coroutine
 from typing import Any
 
+import httpx
 import pytest
 from conftest import needs_model
 
@@ -24,6 +25,7 @@ from google.adk.tools.preload_memory_tool import PreloadMemoryTool
 from google.genai import types
 
 import vectord
+from vectord._async.transport import AsyncTransport
 from vectord.adk import VectordMemoryService
 
 
@@ -151,3 +153,35 @@ def test_agent(memory: VectordMemoryService) -> None:
     runner = Runner(agent=agent, app_name="home", session_service=sessions, memory_service=memory)
     assert asyncio.run(ask("My favourite food is pizza")) == "I do not know."
     assert asyncio.run(ask("What is my favourite food?")) == "You like pizza."
+
+
+@needs_model
+def test_broken_calls_go_on(memory: VectordMemoryService, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each write has its effect, but its first response is an error."""
+    exchange, broken = AsyncTransport._exchange, set[str]()
+
+    async def breaks(self: AsyncTransport, at: int, method: str, url: str, **options: Any) -> httpx.Response:
+        response = await exchange(self, at, method, url, **options)
+        if (method == "PUT" or url.endswith("/delete")) and url not in broken:
+            broken.add(url)
+            return httpx.Response(500)
+        return response
+
+    def f(call: Coroutine[Any, Any, None]) -> None:
+        while True:
+            try:
+                return asyncio.run(call)
+            except vectord.VectordError as error:
+                assert error.effect == "unknown" and error.resume is not None
+                call = error.resume()
+
+    monkeypatch.setattr(AsyncTransport, "_exchange", breaks)
+    entry = MemoryEntry(content=types.Content(parts=[types.Part(text="I drink green tea")]))
+    f(memory.add_memory(app_name="home", user_id="ada", memories=[entry]))
+    f(memory.add_session_to_memory(session(said("I drink black tea"))))
+    hits = asyncio.run(memory.search_memory(app_name="home", user_id="ada", query="black tea")).memories
+    assert len(hits) == 2
+
+    f(memory.delete_memory(app_name="home", user_id="ada", memory_id=hits[0].id))
+    f(memory.add_session_to_memory(session(said("I drink black tea"))))
+    assert found(memory, "tea") == ["I drink green tea"]

@@ -32,6 +32,7 @@ from langgraph.store.base import GetOp, PutOp, SearchOp
 from pydantic import BaseModel
 
 import vectord
+from vectord._sync.states import States
 from vectord.langgraph import VectordSaver, VectordStore
 
 START, END = graphs.START, graphs.END
@@ -412,6 +413,27 @@ def test_answers_get_lost(saver: VectordSaver, thread: Any, monkeypatch: pytest.
     monkeypatch.setattr(States, "set_many", unlucky)
     assert counter(saver, idle, 5).invoke({"count": 0}, thread) == {"count": 5}
     assert len(lost) > 5
+
+
+def test_deleting_runs_goes_on(server: vectord.Server, thread: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    saver = VectordSaver(prefix=uuid.uuid4().hex)
+    graph = counter(saver, idle, 2)
+    graph.invoke({"count": 0}, {**thread, "metadata": {"run_id": "first"}})
+
+    set_many = States.set_many
+
+    def breaks_once(*args: Any, **options: Any) -> None:
+        monkeypatch.undo()
+        set_many(*args, **options)
+        raise vectord.Unavailable("the response is lost")
+
+    monkeypatch.setattr(States, "set_many", breaks_once)
+    with pytest.raises(vectord.Unavailable) as raised:
+        saver.delete_for_runs(["first"])
+    assert raised.value.effect == "unknown" and raised.value.resume is not None
+
+    raised.value.resume()
+    assert graph.invoke({"count": 0}, thread) == {"count": 2}
 
 
 def test_large_values(saver: VectordSaver, thread: Any, client: vectord.Client) -> None:

@@ -27,6 +27,12 @@ def decode_result(body: bytes, wanted: type[T]) -> T:
     return _decoder(wanted).decode(body).result
 
 
+def frozen(value: object) -> msgspec.Raw:
+    """Encodes a body before any request is sent. Later changes of the value do not reach it, so a
+    repetition sends the same bytes."""
+    return msgspec.Raw(encode(value))
+
+
 def time_text(time: datetime.datetime) -> str:
     """Returns a time as the server reads it. A time without a zone is local, as always in
     Python."""

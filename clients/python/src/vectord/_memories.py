@@ -134,19 +134,18 @@ def _plain(value: Any, depth: int) -> Any:
     return None
 
 
-def batches(bodies: Iterable[dict[str, Any]]) -> Iterator[list[dict[str, Any]]]:
-    """Divides new memories or documents into requests that the server embeds within seconds."""
-    batch: list[dict[str, Any]] = []
-    characters = 0
-    for body in bodies:
+def batches(bodies: Sequence[Mapping[str, Any]]) -> Iterator[range]:
+    """Divides new memories or documents into requests that the server embeds within seconds, and
+    yields their positions. Idempotency keys rely on equal bodies getting equal batches."""
+    start, characters = 0, 0
+    for i, body in enumerate(bodies):
         size = len(body.get("text") or "") + sum(map(len, body.get("pages") or ()))
-        if batch and (len(batch) == BATCH_MAX or characters + size > BATCH_CHARACTERS_MAX):
-            yield batch
-            batch, characters = [], 0
-        batch.append(body)
+        if i > start and (i - start == BATCH_MAX or characters + size > BATCH_CHARACTERS_MAX):
+            yield range(start, i)
+            start, characters = i, 0
         characters += size
-    if batch:
-        yield batch
+    if bodies:
+        yield range(start, len(bodies))
 
 
 class Record(msgspec.Struct):

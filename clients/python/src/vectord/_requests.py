@@ -71,6 +71,7 @@ class _Status(msgspec.Struct):
     error: str
     code: str | None = None
     retry_after_ms: int | None = None
+    effect: str | None = None
 
 
 class _Refusal(msgspec.Struct):
@@ -99,10 +100,24 @@ _by_status: dict[int, type[errors.VectordError]] = {
 }
 
 
-def refusal(status: int, message: str, code: str | None, retry_after: float | None) -> errors.VectordError:
-    """Returns the error for what the server refused."""
+def refusal(
+    status: int, message: str, code: str | None, retry_after: float | None, effect: str | None = None
+) -> errors.VectordError:
+    """Returns the error for what the server refused. A proxy names no `effect`."""
     kind = _by_code.get(code) or _by_status.get(status, errors.VectordError)
-    return kind(message, status=status or None, code=code, retry_after=retry_after)
+    error = kind(message, status=status or None, code=code, retry_after=retry_after)
+    is_sure = effect == "none" if effect else status < 500 and status != 408
+    error.effect = "none" if is_sure else "unknown"
+    return error
+
+
+def unreachable(server: str, cause: httpx.TransportError) -> errors.VectordError:
+    """Returns the error for an attempt without a response."""
+    error = errors.Unavailable(f"{server}: {str(cause) or type(cause).__name__}")
+    error.__cause__ = cause
+    never_connected = isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError))
+    error.effect = "none" if never_connected else "unknown"
+    return error
 
 
 def is_accepted(response: httpx.Response) -> bool:
@@ -127,7 +142,7 @@ def error_of(response: httpx.Response) -> errors.VectordError:
     retry_after = float(after) if after.isdecimal() else None
     if status.retry_after_ms:
         retry_after = status.retry_after_ms / 1000
-    return refusal(response.status_code, status.error, status.code, retry_after)
+    return refusal(response.status_code, status.error, status.code, retry_after, status.effect)
 
 
 class Attempts:
@@ -148,16 +163,9 @@ class Attempts:
         """Returns the pause before the next attempt, or None if there must be none."""
         self._failures += 1
         self.elsewhere = self._failures < self._servers and error.status in (None, 502, 503, 504)
-        connection = error.__cause__
-        if connection is not None:
-            without_effect = isinstance(connection, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
-        elif error.status == 429 or error.code == "not_leader":
-            without_effect = True
-        elif error.status in ABSENT:
-            without_effect = False
-        else:
+        if not isinstance(error, errors.Unavailable):
             return None
-        if not without_effect and not self._repeatable:
+        if error.effect != "none" and not self._repeatable:
             return None
         if self._failures % self._servers and not isinstance(error, errors.QueueFull):
             return random.uniform(0, PAUSE_FIRST)  # another server may answer at once

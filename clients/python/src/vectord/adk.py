@@ -19,6 +19,7 @@ from google.genai import types
 
 from ._async.client import AsyncClient
 from ._async.memories import BUILT_IN_MODEL_SIZE
+from ._effects import resumes_by_repeating, shows_effects
 from ._memories import BATCH_MAX, NewMemory
 
 __all__ = ["VectordMemoryService"]
@@ -26,6 +27,7 @@ __all__ = ["VectordMemoryService"]
 _IDS = uuid.UUID("5f0f8a83-8c0e-4a0b-9f0e-3f4dca0a9a57")
 
 
+@shows_effects
 class VectordMemoryService(BaseMemoryService):
     """Keeps what was said in a collection of memories, and finds it by meaning, words and dates.
 
@@ -60,6 +62,7 @@ class VectordMemoryService(BaseMemoryService):
             app_name=session.app_name, user_id=session.user_id, events=session.events, session_id=session.id
         )
 
+    @resumes_by_repeating
     async def add_events_to_memory(
         self,
         *,
@@ -104,7 +107,7 @@ class VectordMemoryService(BaseMemoryService):
         memories: Sequence[MemoryEntry],
         custom_metadata: Mapping[str, object] | None = None,
     ) -> None:
-        new: list[NewMemory] = []
+        entries: list[tuple[NewMemory, bool]] = []
         for entry in memories:
             text = _text(entry.content)
             if not text:
@@ -118,8 +121,14 @@ class VectordMemoryService(BaseMemoryService):
                 memory["author"] = entry.author
             if entry.timestamp:
                 memory["created_at"] = datetime.datetime.fromisoformat(entry.timestamp)
-            if not (entry.id and await self._update(memory)):
-                new.append(memory)
+            entries.append((memory, bool(entry.id)))
+        await self._store(app_name, user_id, entries)
+
+    @resumes_by_repeating
+    async def _store(self, app_name: str, user_id: str, entries: Sequence[tuple[NewMemory, bool]]) -> None:
+        """Stores memories, each with whether the caller has chosen its id. All have an id, so a
+        repetition doubles none."""
+        new = [memory for memory, is_named in entries if not (is_named and await self._update(memory))]
         await self._add(app_name, user_id, new)
 
     async def _update(self, memory: NewMemory) -> bool:
@@ -192,6 +201,7 @@ class VectordMemoryService(BaseMemoryService):
         ]
         return SearchMemoryResponse(memories=entries)
 
+    @resumes_by_repeating
     async def delete_memory(self, *, app_name: str, user_id: str, memory_id: str | None = None) -> None:
         """Deletes a memory. It does not come back when its session is added again."""
         if not memory_id:
@@ -199,8 +209,12 @@ class VectordMemoryService(BaseMemoryService):
         await self._create()
         memories = self._client.memories(self._collection)
         history = await memories.history(memory_id)
-        if history and await memories.forget(memory_id, user_id=user_id, agent_id=app_name):
-            await self._client.states.set(self._deleted(str(history[-1].id)), "")  # the id under which it was added
+        if not history or (history[0].user_id, history[0].agent_id) != (user_id, app_name):
+            return
+
+        # The mark goes first. A second call would not find the history of a forgotten memory.
+        await self._client.states.set(self._deleted(str(history[-1].id)), "")  # the id under which it was added
+        await memories.forget(memory_id, user_id=user_id, agent_id=app_name)
 
 
 def _id(app_name: str, user_id: str, event_id: str) -> str:

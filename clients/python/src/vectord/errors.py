@@ -3,15 +3,36 @@
 from __future__ import annotations
 
 import datetime
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+from typing import Any, Literal
 
 from ._schemas import TaskError
+
+Effect = Literal["none", "unknown"]
 
 
 class VectordError(Exception):
     """An error of the server, or of the connection to it.
 
     `status` is the HTTP status, and `code` a more exact reason for programs. Either may be None.
+
+    Any other exception that ends a call gets the attributes below too, such as KeyboardInterrupt.
     """
+
+    effect: Effect = "none"
+    """With "none", the call has changed nothing. With "unknown", some or all of it may have taken effect."""
+
+    stored: Mapping[int, Any] = MappingProxyType({})
+    """The results of the items that a call such as `submit_many` has stored, by their positions."""
+    unknown: Mapping[int, Any] = MappingProxyType({})
+    """The items that may be stored."""
+    not_stored: Mapping[int, Any] = MappingProxyType({})
+    """The items that were never sent, or were refused."""
+    idempotency_key: str | None = None
+    """The key of the call, also if the client has drawn it."""
+    resume: Callable[[], Any] | None = None
+    """Goes on with the call, repeats nothing, and returns what the call would have returned."""
 
     def __init__(
         self, message: str, *, status: int | None = None, code: str | None = None, retry_after: float | None = None

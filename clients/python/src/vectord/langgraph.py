@@ -30,6 +30,7 @@ from ._async.items import AsyncItems
 from ._async.memories import BUILT_IN_MODEL_SIZE
 from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
+from ._effects import resumes_by_repeating
 from ._graphs import run
 from ._graphs.delegation import delegation_tool
 from ._items import Index
@@ -73,6 +74,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         self._threads = Checkpoints(Client(url, api_key).states, recent, prefix)
         self._async = AsyncCheckpoints(AsyncClient(url, api_key).states, recent, prefix)
 
+    @resumes_by_repeating
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         return self._threads.get(self.serde, config)
 
@@ -86,6 +88,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     ) -> Iterator[CheckpointTuple]:
         return self._threads.find(self.serde, config, filter, before, limit)
 
+    @resumes_by_repeating
     def put(
         self,
         config: RunnableConfig,
@@ -95,20 +98,25 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     ) -> RunnableConfig:
         return self._threads.put(self.serde, config, checkpoint, metadata, new_versions)
 
+    @resumes_by_repeating
     def put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
         self._threads.put_writes(self.serde, config, writes, task_id, task_path)
 
+    @resumes_by_repeating
     def delete_thread(self, thread_id: str) -> None:
         self._threads.delete(thread_id)
 
+    @resumes_by_repeating
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
         self._threads.delete_runs(self.serde, run_ids)
 
+    @resumes_by_repeating
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         self._threads.copy(source_thread_id, target_thread_id)
 
+    @resumes_by_repeating
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         for thread in thread_ids:
             if _deletes(strategy):
@@ -121,6 +129,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     ) -> Mapping[str, DeltaChannelHistory]:
         return self._threads.history(self.serde, config, channels)
 
+    @resumes_by_repeating
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         return await self._async.get(self.serde, config)
 
@@ -135,6 +144,7 @@ class VectordSaver(BaseCheckpointSaver[Any]):
         async for found in self._async.find(self.serde, config, filter, before, limit):
             yield found
 
+    @resumes_by_repeating
     async def aput(
         self,
         config: RunnableConfig,
@@ -144,20 +154,25 @@ class VectordSaver(BaseCheckpointSaver[Any]):
     ) -> RunnableConfig:
         return await self._async.put(self.serde, config, checkpoint, metadata, new_versions)
 
+    @resumes_by_repeating
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
         await self._async.put_writes(self.serde, config, writes, task_id, task_path)
 
+    @resumes_by_repeating
     async def adelete_thread(self, thread_id: str) -> None:
         await self._async.delete(thread_id)
 
+    @resumes_by_repeating
     async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
         await self._async.delete_runs(self.serde, run_ids)
 
+    @resumes_by_repeating
     async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         await self._async.copy(source_thread_id, target_thread_id)
 
+    @resumes_by_repeating
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         for thread in thread_ids:
             if _deletes(strategy):
@@ -219,10 +234,10 @@ class VectordStore(BaseStore):
         self._async = AsyncItems(AsyncTransport(url, api_key, RETRY_SECONDS, None), collection, chosen)
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
-        return self._threads.batch(ops)
+        return self._threads.batch(list(ops))
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
-        return await self._async.batch(ops)
+        return await self._async.batch(list(ops))
 
 
 def _index(config: IndexConfig, size: int | None, fields: Sequence[str] | None) -> Index:

@@ -443,8 +443,9 @@ class AsyncCheckpoints:
                 if not one.place.namespace:
                     left[one.place] = left.get(one.place, 0) + (not gone)
         if doomed:
-            await self._delete(prefix, doomed)
+            # The heads go first. A second call would not find them without their checkpoints.
             await self._delete_keys([place.head for place, number in left.items() if not number])
+            await self._delete(prefix, doomed)
 
     async def copy(self, source: str, target: str) -> None:
         """Copies all checkpoints of a thread to another one."""

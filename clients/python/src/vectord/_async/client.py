@@ -9,6 +9,7 @@ from typing import Self, Unpack
 import httpx
 
 from .. import _requests, errors, models
+from .._effects import shows_effects
 from .._memories import Owner
 from . import events
 from .documents import AsyncDocuments
@@ -24,6 +25,7 @@ from .transport import AsyncTransport
 _PURGE_PAUSE_SECONDS = 0.25
 
 
+@shows_effects
 class AsyncClient:
     """Calls a vectord server.
 

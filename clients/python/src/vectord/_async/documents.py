@@ -5,17 +5,21 @@ from __future__ import annotations
 import datetime
 import os
 import pathlib
-from collections.abc import AsyncIterator, Iterable, Mapping
-from typing import Any, Unpack
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from typing import Any, TypeVar, Unpack
 
 import msgspec
 
 from .. import _json, _requests, models
 from .._documents import DocumentOptions, NewDocument, async_read_file
+from .._effects import shows_effects
 from .._json import time_text
 from .._memories import BATCH_MAX, batches
+from .._progress import Progress
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import AsyncTransport
+
+T = TypeVar("T")
 
 VECTORS_WAIT_SECONDS = 20.0  # how long the server waits for the vectors of new passages
 FILE_WAIT_SECONDS = 360.0  # how long the server may wait for other files, and read this one
@@ -46,6 +50,7 @@ class _Deleted(msgspec.Struct):
     deleted: int
 
 
+@shows_effects
 class AsyncDocuments:
     """The documents of one collection. `client.documents(collection)` returns it."""
 
@@ -70,23 +75,34 @@ class AsyncDocuments:
         document = NewDocument(name=name, **options)
         if text is not None:
             document["text"] = text
-        return (await self.add_many([document], wait=wait))[0]
+        return await self._add([document], wait, lambda stored: stored[0])
 
     async def add_many(self, documents: Iterable[NewDocument], *, wait: bool = True) -> Stored:
-        """Stores many documents. `wait` is as for `add`, for each request that they take."""
-        bodies = [dict(document) for document in documents]
-        for body in bodies:
-            if body.get("text") is None and body.get("pages") is None:  # never empty a document by mistake
-                raise TypeError(f"document {body.get('name')!r} has neither text nor pages")
-            if isinstance(expires_at := body.get("expires_at"), datetime.datetime):
-                body["expires_at"] = time_text(expires_at)
-        stored: Stored = []
-        for batch in batches(bodies):
-            query = {"wait": "true" if wait else "false"}
-            seconds = VECTORS_WAIT_SECONDS if wait else 0
-            answer = await self._transport.call("PUT", self._path, _Stored, {"documents": batch}, query=query, wait=seconds)
-            stored += answer.documents
-        return stored
+        """Stores many documents. `wait` is as for `add`, for each request that they take.
+
+        An error has the results so far in `stored`, and its `resume()` stores the others.
+        """
+        return await self._add(documents, wait, lambda stored: stored)
+
+    async def _add(self, documents: Iterable[NewDocument], wait: bool, finish: Callable[[Stored], T]) -> T:
+        items = [dict(document) for document in documents]
+        bodies = [_document_body(document) for document in items]
+        requests = {batch: _json.frozen({"documents": bodies[batch.start : batch.stop]}) for batch in batches(bodies)}
+        query = {"wait": "true" if wait else "false"}
+        seconds = VECTORS_WAIT_SECONDS if wait else 0
+        progress = Progress[models.StoredDocument](items)
+
+        async def go_on() -> T:
+            with progress.reported(go_on):
+                for batch, body in requests.items():
+                    if not progress.missing(batch):
+                        continue
+                    with progress.sending(batch):
+                        answer = await self._transport.call("PUT", self._path, _Stored, body, query=query, wait=seconds)
+                        progress.store(batch, answer.documents)
+            return finish(progress.results())
+
+        return await go_on()
 
     async def upload(
         self,
@@ -132,14 +148,14 @@ class AsyncDocuments:
         """
         fields = {"text": text, "limit": limit, "prefix": prefix, "filter": filter, "min_score": min_score}
         body = {name: value for name, value in fields.items() if value is not None}
-        result = await self._transport.call("POST", self._path + "/search", _Found, body)
+        result = await self._transport.call("POST", self._path + "/search", _Found, body, reads=True)
         found = models.FoundPassages(result.passages)
         found.waiting = result.embedding.waiting if result.embedding else 0
         return found
 
     async def read(self, name: str) -> models.DocumentText:
         """Returns the whole text of a document, as searches see it."""
-        return await self._transport.call("POST", self._path + "/read", models.DocumentText, {"name": name})
+        return await self._transport.call("POST", self._path + "/read", models.DocumentText, {"name": name}, reads=True)
 
     async def read_around(self, hit: models.PassagePlace, passages: int = 1) -> models.DocumentText:
         """Returns a hit with so many passages before and after it.
@@ -148,13 +164,13 @@ class AsyncDocuments:
         """
         first, last = max(hit.position - passages, 1), hit.position + passages
         body = {"name": hit.document, "revision": hit.revision, "from": first, "to": last}
-        return await self._transport.call("POST", self._path + "/read", models.DocumentText, body)
+        return await self._transport.call("POST", self._path + "/read", models.DocumentText, body, reads=True)
 
     async def list(self, *, prefix: str = "") -> AsyncIterator[models.Document]:
         """Iterates over the documents whose names begin with `prefix`, sorted by name."""
         body = {"prefix": prefix}
         while True:
-            page = await self._transport.call("POST", self._path + "/list", _Page, body)
+            page = await self._transport.call("POST", self._path + "/list", _Page, body, reads=True)
             for document in page.documents:
                 yield document
             if page.next_after is None:
@@ -162,9 +178,33 @@ class AsyncDocuments:
             body["after"] = page.next_after
 
     async def delete(self, *names: str) -> int:
-        """Deletes documents with their passages, and returns how many of them existed."""
-        deleted = 0
-        for start in range(0, len(names), BATCH_MAX):
-            body = {"names": names[start : start + BATCH_MAX]}
-            deleted += (await self._transport.call("POST", self._path + "/delete", _Deleted, body)).deleted
-        return deleted
+        """Deletes documents with their passages, and returns how many of them existed.
+
+        An error has the names that are gone in `stored`, and its `resume()` deletes the others.
+        """
+        progress = Progress[str](names)
+        counts: list[int] = []
+
+        async def go_on() -> int:
+            with progress.reported(go_on):
+                missing = progress.missing(range(len(names)))
+                for start in range(0, len(missing), BATCH_MAX):
+                    batch = missing[start : start + BATCH_MAX]
+                    with progress.sending(batch):
+                        some = [names[i] for i in batch]
+                        answer = await self._transport.call("POST", self._path + "/delete", _Deleted, {"names": some})
+                        counts.append(answer.deleted)
+                        progress.store(batch, some)
+            return sum(counts)
+
+        return await go_on()
+
+
+def _document_body(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a new document in the form of the API."""
+    body = dict(document)
+    if body.get("text") is None and body.get("pages") is None:  # never empty a document by mistake
+        raise TypeError(f"document {body.get('name')!r} has neither text nor pages")
+    if isinstance(expires_at := body.get("expires_at"), datetime.datetime):
+        body["expires_at"] = time_text(expires_at)
+    return body

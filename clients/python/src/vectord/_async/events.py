@@ -16,13 +16,13 @@ from .transport import AsyncTransport
 E = TypeVar("E", models.Event, models.StreamEvent)
 
 DATA = b"data: "
-AWAY = ("Service unavailable: ", "Timeout: ")  # an error in a stream has no status, but begins so
 ENDED = ("completed", "failed", "cancelled")
 
 
 class _Refusal(msgspec.Struct):
     error: str
     code: str | None = None
+    http_status: int = 503  # without one, the next connection tells
 
 
 class _Status(msgspec.Struct):
@@ -94,7 +94,9 @@ async def _connect(
         async with transport.stream(path, query, headers) as response:
             if not response.is_success:
                 await response.aread()
-                raise _requests.error_of(response)
+                error = _requests.error_of(response)
+                error.effect = "none"  # of any read
+                raise error
             refused, rest = False, b""
             # The lines of httpx also end at characters such as U+2028, which JSON texts may contain.
             async for data in response.aiter_bytes():
@@ -104,8 +106,7 @@ async def _connect(
                         refused = line.rstrip() == b"event: error"
                     elif line.startswith(DATA) and refused:
                         refusal = msgspec.json.decode(line[len(DATA) :], type=_Refusal)
-                        status = 503 if refusal.error.startswith(AWAY) else 0
-                        raise _requests.refusal(status, refusal.error, refusal.code, None)
+                        raise _requests.refusal(refusal.http_status, refusal.error, refusal.code, None, "none")
                     elif line.startswith(DATA):
                         yield msgspec.json.decode(line[len(DATA) :], type=wanted)
                         if _forks.process() != process:  # the connection belongs to the parent

@@ -9,6 +9,7 @@ from typing import Any, TypeVar, Unpack
 import msgspec
 
 from .. import _json, _requests, errors, models
+from .._effects import shows_effects
 from ..settings import FlagSettings
 from .transport import AsyncTransport
 
@@ -25,6 +26,7 @@ class _Evaluation(msgspec.Struct):
     value: Any = msgspec.UNSET
 
 
+@shows_effects
 class AsyncFlags:
     """The feature flags of the server. `client.flags` is one."""
 
@@ -43,7 +45,7 @@ class AsyncFlags:
         headers = {"Content-Type": "application/json"}
         try:
             response = await self._transport.send(
-                "POST", path, _json.encode({"context": context}), headers=headers, retry_seconds=0
+                "POST", path, _json.encode({"context": context}), headers=headers, retry_seconds=0, reads=True
             )
         except errors.NotFound:
             return default

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import datetime
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from typing import Any, Literal, Unpack
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from typing import Any, Literal, TypeVar, Unpack
+from urllib.parse import quote
 
 import msgspec
 
 from .. import _json, _requests, errors, models
+from .._effects import shows_effects
 from .._json import Seconds
 from .._memories import (
     SCOPE,
@@ -23,7 +25,10 @@ from .._memories import (
     local_zone,
     memory_body,
 )
+from .._progress import Progress
 from .transport import AsyncTransport
+
+T = TypeVar("T")
 
 BUILT_IN_MODEL_SIZE = 384
 
@@ -75,6 +80,7 @@ async def create_collection(transport: AsyncTransport, path: str, size: int) -> 
         pass  # another client was faster
 
 
+@shows_effects
 class AsyncMemories:
     """The memories of one collection. `client.memories(collection)` returns it."""
 
@@ -96,27 +102,51 @@ class AsyncMemories:
         no second memory with the same text, "supersede" replaces a similar one whose words the new
         text repeats, and "link" refers to the most similar one. To change a fact, use `correct`.
         """
-        return (await self.add_many([NewMemory(text=text, **options)], dedup=dedup))[0]
+        return await self._add([NewMemory(text=text, **options)], dedup, None, lambda stored: stored[0])
 
-    async def add_many(self, memories: Iterable[NewMemory], *, dedup: Dedup | None = None) -> Stored:
-        """Stores many memories."""
-        bodies = [memory_body(memory) for memory in memories]
-        stored: list[models.StoredMemory] = []
-        for batch in batches(bodies):
-            body: dict[str, Any] = {"memories": batch}
-            if dedup is not None:
-                body["dedup"] = {"action": dedup}
-            stored += (await self._write(body)).memories
-        return stored
+    async def add_many(
+        self, memories: Iterable[NewMemory], *, dedup: Dedup | None = None, idempotency_key: str | None = None
+    ) -> Stored:
+        """Stores many memories. With an `idempotency_key`, a second call with the same memories
+        stores only the missing ones.
+
+        An error has the results so far in `stored`, and its `resume()` stores the others.
+        """
+        return await self._add(memories, dedup, idempotency_key, lambda stored: stored)
+
+    async def _add(
+        self, memories: Iterable[NewMemory], dedup: Dedup | None, key: str | None, finish: Callable[[Stored], T]
+    ) -> T:
+        items = [dict(memory) for memory in memories]
+        bodies = [memory_body(memory) for memory in items]
+        action = {} if dedup is None else {"dedup": {"action": dedup}}
+        requests = {batch: {"memories": bodies[batch.start : batch.stop], **action} for batch in batches(bodies)}
+        return await self._write(Progress(items, key or _requests.new_key()), requests, finish)
 
     async def correct(self, memory_id: int | str, text: str, **options: Unpack[MemoryOptions]) -> models.StoredMemory:
         """Replaces a memory by a new one for the same owner. The old one remains in the history."""
-        body = {"text": text, "supersedes": memory_id, **memory_body(options)}
-        return (await self._write(body)).memories[0]
+        memory = {"text": text, "supersedes": memory_id, **options}
+        requests = {range(1): memory_body(memory)}
+        return await self._write(Progress([memory], _requests.new_key()), requests, lambda stored: stored[0])
 
-    async def _write(self, body: Mapping[str, Any]) -> _Stored:
-        headers = {"Idempotency-Key": _requests.new_key()}
-        return await self._transport.call("PUT", self._path, _Stored, body, headers=headers)
+    async def _write(
+        self, progress: Progress[models.StoredMemory], requests: Mapping[range, object], finish: Callable[[Stored], T]
+    ) -> T:
+        """Sends the body for each batch of positions, always under the same key."""
+        bodies = {batch: _json.frozen(body) for batch, body in requests.items()}
+
+        async def go_on() -> T:
+            with progress.reported(go_on):
+                for batch, body in bodies.items():
+                    if not progress.missing(batch):
+                        continue
+                    with progress.sending(batch):
+                        headers = {"Idempotency-Key": f"{quote(progress.idempotency_key or '')}/{batch.start}"}
+                        answer = await self._transport.call("PUT", self._path, _Stored, body, headers=headers)
+                        progress.store(batch, answer.memories)
+            return finish(progress.results())
+
+        return await go_on()
 
     async def search(
         self,
@@ -142,7 +172,8 @@ class AsyncMemories:
         body |= {"limit": limit, "touch": touch, "time_zone": time_zone or local_zone(), **memory_body(selection)}
         if half_life is not None:
             body["recency"] = {"half_life_seconds": _json.whole_seconds(half_life)}
-        page = await self._transport.call("POST", self._path + "/search", _Page, body, repeatable=not touch)
+        path = self._path + "/search"
+        page = await self._transport.call("POST", path, _Page, body, repeatable=not touch, reads=not touch)
         return [record.memory() for record in page.memories]
 
     async def list(
@@ -152,7 +183,7 @@ class AsyncMemories:
         conversations, unless `kind` or `include_messages` asks for them."""
         body: dict[str, Any] = {"limit": 100, "include_messages": include_messages, **memory_body(selection)}
         while True:
-            page = await self._transport.call("POST", self._path + "/list", _Page, body)
+            page = await self._transport.call("POST", self._path + "/list", _Page, body, reads=True)
             for record in page.memories:
                 yield record.memory()
             if page.next_after is None:
@@ -168,7 +199,7 @@ class AsyncMemories:
 
     async def history(self, memory_id: int | str) -> Found:
         """Returns a memory with all that it replaced and all that replaced it, the newest first."""
-        page = await self._transport.call("POST", self._path + "/history", _Page, {"id": memory_id})
+        page = await self._transport.call("POST", self._path + "/history", _Page, {"id": memory_id}, reads=True)
         return [record.memory() for record in page.memories]
 
     async def pin(self, *memory_ids: int | str, pinned: bool = True) -> int:
@@ -216,6 +247,7 @@ class AsyncMemories:
         return (await self._transport.call("POST", self._path + "/delete", _Deleted, body, repeatable=False)).deleted
 
 
+@shows_effects
 class AsyncScopedMemory:
     """What an application remembers about one owner. `client.memory(user_id=…)` returns it."""
 
@@ -277,7 +309,7 @@ class AsyncScopedMemory:
         """
         body = self._body({}, tokens=tokens, documents=documents, min_score=min_score, as_of=as_of, filter=filter)
         body |= {"text": history_of("" if question is None else question), "own_only": own_only}
-        found = await self._transport.call("POST", self._path + "/recall", _Recalled, body)
+        found = await self._transport.call("POST", self._path + "/recall", _Recalled, body, reads=True)
         context = models.Context(found.text)
         context.tokens, context.documents = found.tokens, found.documents
         context.memories = [Record(one["id"], one, one.get("score")).memory() for one in found.memories]

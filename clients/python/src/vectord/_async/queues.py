@@ -8,6 +8,7 @@ from typing import Any, Unpack
 import msgspec
 
 from .. import _requests, models
+from .._effects import shows_effects
 from ..settings import QueueSettings
 from .transport import AsyncTransport
 
@@ -32,6 +33,7 @@ class _Agents(msgspec.Struct):
     agents: list[models.Agent]
 
 
+@shows_effects
 class AsyncQueues:
     """The queues of the server. `client.queues` is one."""
 
@@ -92,6 +94,7 @@ class AsyncQueues:
         return (await self._transport.call("POST", path, _Forgotten, body, repeatable=False)).forgotten
 
 
+@shows_effects
 class AsyncAgents:
     """The workers that the server knows. `client.agents` is one."""
 
@@ -133,4 +136,4 @@ class AsyncAgents:
         """
         fields: dict[str, Any] = {"queue": queue, "text": text, "vector": vector, "tags": tags, "limit": limit}
         body = {name: value for name, value in fields.items() if value is not None}
-        return await self._transport.call("POST", "/route", models.Decision, body)
+        return await self._transport.call("POST", "/route", models.Decision, body, reads=True)

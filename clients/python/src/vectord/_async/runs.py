@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from .. import _requests, _scope, models
+from .._effects import shows_effects
 from . import events
 from .transport import AsyncTransport
 
@@ -17,6 +18,7 @@ class _Ticket(msgspec.Struct):
     ticket: str
 
 
+@shows_effects
 class AsyncRuns:
     """The runs of all queues. `client.runs` is one. The id of any of its tasks names a run."""
 

@@ -9,6 +9,7 @@ from typing import Any, Literal, Unpack
 import msgspec
 
 from .. import _json, _requests, models
+from .._effects import shows_effects
 from .._json import Seconds
 from .._options import TaskOptions, task_body
 from .transport import AsyncTransport
@@ -18,6 +19,7 @@ class _Schedules(msgspec.Struct):
     schedules: list[models.ScheduleInfo]
 
 
+@shows_effects
 class AsyncSchedules:
     """The schedules of the server. `client.schedules` is one."""
 

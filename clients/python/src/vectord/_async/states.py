@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from .. import _json, _requests, _scope, models
+from .._effects import shows_effects
 from .._json import Seconds, decode_value, encode_value
 from .transport import AsyncTransport
 
@@ -39,6 +40,7 @@ class _Written(msgspec.Struct):
     states: list[models.State]
 
 
+@shows_effects
 class AsyncStates:
     """The states of the server. `client.states` is one."""
 
@@ -113,7 +115,7 @@ class AsyncStates:
         found: dict[str, models.StateValue] = {}
         while waiting:
             asked = [waiting.popleft() for _ in range(min(len(waiting), BATCH_MAX))]
-            page = await self._transport.call("POST", "/states/read", _Values, {"keys": asked})
+            page = await self._transport.call("POST", "/states/read", _Values, {"keys": asked}, reads=True)
             for state in page.states:
                 value = decode_value(state.content_type, state.value)
                 owned = state.tenant or state.task_id

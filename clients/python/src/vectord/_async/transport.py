@@ -11,6 +11,7 @@ import httpx
 
 from .. import _json, _requests, _silence, errors
 from .._alive import LIFE_SIGN_SECONDS, async_while_alive
+from .._effects import Call
 from .._forks import PerProcess, without_connections
 from .._loops import AsyncPools, connections_of
 
@@ -28,7 +29,7 @@ class AsyncTransport:
         self._servers = _requests.servers(url)
         self._current = 0
         self._headers = _requests.headers(api_key)
-        self._retry_seconds = retry_seconds
+        self.retry_seconds = retry_seconds
         self._patience = _silence.Patience()
         self.session = _requests.Session()
         if http is not None:
@@ -67,6 +68,7 @@ class AsyncTransport:
         wait: float = 0,
         retry_seconds: float | None = None,
         impatient: bool = False,
+        reads: bool = False,
     ) -> T:
         """Sends JSON, and returns the result in the answer."""
         response = await self.send(
@@ -79,6 +81,7 @@ class AsyncTransport:
             wait=wait,
             retry_seconds=retry_seconds,
             impatient=impatient,
+            reads=reads,
         )
         return _json.decode_result(response.content, wanted)
 
@@ -94,15 +97,17 @@ class AsyncTransport:
         wait: float = 0,
         retry_seconds: float | None = None,
         impatient: bool = False,
+        reads: bool = False,
     ) -> httpx.Response:
         """Sends a request until the server accepts it, or refuses it for good.
 
         The server may take `wait` seconds longer than usual. A request that is not `repeatable` is
         sent again only if it had no effect for sure. While servers do not work, each other one is
         asked once, even after `retry_seconds`. An `impatient` request fails if its answer is a few
-        seconds late, which suits a caller that tries again itself.
+        seconds late, which suits a caller that tries again itself. `reads` says that a request
+        changes nothing, although its method is not GET.
         """
-        retry_seconds = self._retry_seconds if retry_seconds is None else retry_seconds
+        retry_seconds = self.retry_seconds if retry_seconds is None else retry_seconds
         end = time.monotonic() + retry_seconds
         attempts = _requests.Attempts(len(self._servers), repeatable)
         timeouts = _silence.Timeouts(
@@ -115,46 +120,50 @@ class AsyncTransport:
             repeatable=repeatable,
             impatient=impatient,
         )
+        writes = method != "GET" and not reads
 
-        while True:
-            at = self._current
-            seconds = timeouts.begin()
-            try:
-                response = await self._exchange(
-                    at,
-                    method,
-                    self._servers[at] + path,
-                    content=content,
-                    params=query,
-                    headers={**self.headers(headers), **timeouts.headers(method, headers)},
-                    timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5, read=seconds),
-                    extensions={"trace": _probe_new_connection},
-                    follow_redirects=False,  # also with the caller's own httpx client, because of the key
-                )
-            except httpx.TransportError as e:
-                reason = str(e) or type(e).__name__
-                error: errors.VectordError = errors.Unavailable(f"{self._servers[at]}: {reason}")
-                error.__cause__ = e
-            else:
-                self.session.learn(response)
-                if _requests.is_accepted(response):
-                    timeouts.answered()
-                    return response
-                error = _requests.error_of(response)
+        with Call() as call:
+            while True:
+                at, was_unknown = self._current, call.unknown
+                seconds = timeouts.begin()
+                call.unknown = writes  # until the outcome of this attempt says more
+                try:
+                    response = await self._exchange(
+                        at,
+                        method,
+                        self._servers[at] + path,
+                        content=content,
+                        params=query,
+                        headers={**self.headers(headers), **timeouts.headers(method, headers)},
+                        timeout=httpx.Timeout(_requests.ANSWER_SECONDS + wait, connect=5, read=seconds),
+                        extensions={"trace": _probe_new_connection},
+                        follow_redirects=False,  # also with the caller's own httpx client, because of the key
+                    )
+                except httpx.TransportError as e:
+                    error = _requests.unreachable(self._servers[at], e)
+                else:
+                    self.session.learn(response)
+                    if _requests.is_accepted(response):
+                        call.accepted, call.unknown = writes, was_unknown
+                        timeouts.answered()
+                        return response
+                    error = _requests.error_of(response)
+                if error.effect == "none":
+                    call.unknown = was_unknown
 
-            if error.status == 429:
-                self._switch(at)
-            elif isinstance(error, errors.Unavailable):
-                await self.leave(at)  # even if this request is not sent again, the next one goes elsewhere
+                if error.status == 429:
+                    self._switch(at)
+                elif isinstance(error, errors.Unavailable):
+                    await self.leave(at)  # even if this request is not sent again, the next one goes elsewhere
 
-            is_late = isinstance(error.__cause__, httpx.ReadTimeout) or (error.status == 408 and timeouts.is_over())
-            is_due = is_late and timeouts.timed_out()
-            pause = attempts.next(error)
-            if pause is None:
-                raise error
-            if time.monotonic() + pause > end and not attempts.elsewhere and not is_due:
-                raise error
-            await asyncio.sleep(pause)
+                is_late = isinstance(error.__cause__, httpx.ReadTimeout) or (error.status == 408 and timeouts.is_over())
+                is_due = is_late and timeouts.timed_out()
+                pause = attempts.next(error)
+                if pause is None:
+                    raise error
+                if time.monotonic() + pause > end and not attempts.elsewhere and not is_due:
+                    raise error
+                await asyncio.sleep(pause)
 
     async def _exchange(self, at: int, method: str, url: str, **options: Any) -> httpx.Response:
         """Makes one attempt. If there are other servers, it ends when this one hangs."""

@@ -444,8 +444,9 @@ class Checkpoints:
                 if not one.place.namespace:
                     left[one.place] = left.get(one.place, 0) + (not gone)
         if doomed:
-            self._delete(prefix, doomed)
+            # The heads go first. A second call would not find them without their checkpoints.
             self._delete_keys([place.head for place, number in left.items() if not number])
+            self._delete(prefix, doomed)
 
     def copy(self, source: str, target: str) -> None:
         """Copies all checkpoints of a thread to another one."""

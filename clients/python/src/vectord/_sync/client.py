@@ -10,6 +10,7 @@ from typing import Self, Unpack
 import httpx
 
 from .. import _requests, errors, models
+from .._effects import shows_effects
 from .._memories import Owner
 from . import events
 from .documents import Documents
@@ -25,6 +26,7 @@ from .transport import Transport
 _PURGE_PAUSE_SECONDS = 0.25
 
 
+@shows_effects
 class Client:
     """Calls a vectord server.
 

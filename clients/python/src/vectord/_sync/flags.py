@@ -10,6 +10,7 @@ from typing import Any, TypeVar, Unpack
 import msgspec
 
 from .. import _json, _requests, errors, models
+from .._effects import shows_effects
 from ..settings import FlagSettings
 from .transport import Transport
 
@@ -26,6 +27,7 @@ class _Evaluation(msgspec.Struct):
     value: Any = msgspec.UNSET
 
 
+@shows_effects
 class Flags:
     """The feature flags of the server. `client.flags` is one."""
 
@@ -44,7 +46,7 @@ class Flags:
         headers = {"Content-Type": "application/json"}
         try:
             response = self._transport.send(
-                "POST", path, _json.encode({"context": context}), headers=headers, retry_seconds=0
+                "POST", path, _json.encode({"context": context}), headers=headers, retry_seconds=0, reads=True
             )
         except errors.NotFound:
             return default

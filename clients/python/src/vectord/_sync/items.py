@@ -10,6 +10,7 @@ import msgspec
 from langgraph.store.base import GetOp, ListNamespacesOp, Op, PutOp, Result, SearchOp, validate_op_namespace
 
 from .. import _items, _requests, errors
+from .._effects import resumes_by_repeating
 from .memories import create_collection
 from .transport import Transport
 
@@ -64,9 +65,9 @@ class Items:
         self._tenant = _items.tenant_of(collection, transport.api_key)
         self._own: list[_items.Condition] = [] if self._tenant else [{"is_empty": {"key": _items.TENANT_FIELD}}]
 
-    def batch(self, ops: Iterable[Op]) -> list[Result]:
+    @resumes_by_repeating
+    def batch(self, ops: Sequence[Op]) -> list[Result]:
         """Does all reads, and then all writes."""
-        ops = list(ops)
         for op in ops:
             validate_op_namespace(op)
         if not self._ready:
@@ -127,7 +128,7 @@ class Items:
 
     def _get(self, ids: Iterable[str], with_payload: bool | list[str]) -> dict[str, _Point]:
         body = {"ids": list(ids), "with_payload": with_payload}
-        points = self._transport.call("POST", self._path + "/points", list[_Point], body)
+        points = self._transport.call("POST", self._path + "/points", list[_Point], body, reads=True)
         return {point.id: point for point in points}
 
     def _search(self, op: SearchOp) -> list[_Point]:
@@ -144,18 +145,18 @@ class Items:
                 search["text"] = op.query
             else:
                 search["vector"] = _floats(self._index.embeddings.embed_query(op.query))
-            hits = self._transport.call("POST", self._path + "/memories/search", _Hits, search)
+            hits = self._transport.call("POST", self._path + "/memories/search", _Hits, search, reads=True)
             return hits.memories[op.offset :]
         order = {"order_by": {"key": "updated_at", "direction": "desc"}}
         body = {"query": order, "filter": among, "limit": op.limit, "offset": op.offset, "with_payload": True}
-        points = (self._transport.call("POST", self._path + "/points/query", _Page, body)).points
+        points = (self._transport.call("POST", self._path + "/points/query", _Page, body, reads=True)).points
         for point in points:
             point.score = None
         return points
 
     def _namespaces(self, op: ListNamespacesOp) -> list[tuple[str, ...]]:
         body: dict[str, Any] = {"key": "namespace", "limit": NAMESPACES_MAX, "filter": {"must": self._own}}
-        values = (self._transport.call("POST", self._path + "/facet", _Values, body)).hits
+        values = (self._transport.call("POST", self._path + "/facet", _Values, body, reads=True)).hits
         found = {_items.namespace_of(value.value) for value in values}
         wanted = op.match_conditions or ()
         found = {name for name in found if all(_items.matches(condition, name) for condition in wanted)}
@@ -199,7 +200,7 @@ class Items:
             return
         body = {"ids": ids, "with_payload": True, "with_vector": True}
         operations: list[Mapping[str, Any]] = []
-        for point in self._transport.call("POST", self._path + "/points", list[_Point], body):
+        for point in self._transport.call("POST", self._path + "/points", list[_Point], body, reads=True):
             again = {"id": point.id, "payload": point.payload, "vector": point.vector or {}}
             again["expires_at"] = _items.expiry(point.payload["ttl"])
             same = {"key": "updated_at", "match": {"value": point.payload["updated_at"]}}

@@ -9,6 +9,7 @@ from typing import Any, Unpack
 import msgspec
 
 from .. import _requests, models
+from .._effects import shows_effects
 from ..settings import QueueSettings
 from .transport import Transport
 
@@ -33,6 +34,7 @@ class _Agents(msgspec.Struct):
     agents: list[models.Agent]
 
 
+@shows_effects
 class Queues:
     """The queues of the server. `client.queues` is one."""
 
@@ -93,6 +95,7 @@ class Queues:
         return (self._transport.call("POST", path, _Forgotten, body, repeatable=False)).forgotten
 
 
+@shows_effects
 class Agents:
     """The workers that the server knows. `client.agents` is one."""
 
@@ -134,4 +137,4 @@ class Agents:
         """
         fields: dict[str, Any] = {"queue": queue, "text": text, "vector": vector, "tags": tags, "limit": limit}
         body = {name: value for name, value in fields.items() if value is not None}
-        return self._transport.call("POST", "/route", models.Decision, body)
+        return self._transport.call("POST", "/route", models.Decision, body, reads=True)

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from .. import _requests, _scope, models
+from .._effects import shows_effects
 from . import events
 from .transport import Transport
 
@@ -18,6 +19,7 @@ class _Ticket(msgspec.Struct):
     ticket: str
 
 
+@shows_effects
 class Runs:
     """The runs of all queues. `client.runs` is one. The id of any of its tasks names a run."""
 

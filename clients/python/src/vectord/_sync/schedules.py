@@ -10,6 +10,7 @@ from typing import Any, Literal, Unpack
 import msgspec
 
 from .. import _json, _requests, models
+from .._effects import shows_effects
 from .._json import Seconds
 from .._options import TaskOptions, task_body
 from .transport import Transport
@@ -19,6 +20,7 @@ class _Schedules(msgspec.Struct):
     schedules: list[models.ScheduleInfo]
 
 
+@shows_effects
 class Schedules:
     """The schedules of the server. `client.schedules` is one."""
 

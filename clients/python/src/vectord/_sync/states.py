@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from .. import _json, _requests, _scope, models
+from .._effects import shows_effects
 from .._json import Seconds, decode_value, encode_value
 from .transport import Transport
 
@@ -40,6 +41,7 @@ class _Written(msgspec.Struct):
     states: list[models.State]
 
 
+@shows_effects
 class States:
     """The states of the server. `client.states` is one."""
 
@@ -114,7 +116,7 @@ class States:
         found: dict[str, models.StateValue] = {}
         while waiting:
             asked = [waiting.popleft() for _ in range(min(len(waiting), BATCH_MAX))]
-            page = self._transport.call("POST", "/states/read", _Values, {"keys": asked})
+            page = self._transport.call("POST", "/states/read", _Values, {"keys": asked}, reads=True)
             for state in page.states:
                 value = decode_value(state.content_type, state.value)
                 owned = state.tenant or state.task_id

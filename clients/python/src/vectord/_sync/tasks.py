@@ -5,15 +5,20 @@ from __future__ import annotations
 
 import datetime
 import time
-from collections.abc import Iterator, Iterable, Mapping, Sequence
-from typing import Any, Literal, Unpack
+from collections.abc import Iterator, Callable, Iterable, Mapping, Sequence
+from typing import Any, Literal, TypeVar, Unpack
 
 import msgspec
 
 from .. import _json, _requests, _scope, errors, models
+from .._effects import shows_effects
 from .._options import NewTask, TaskOptions, TaskSelection, selection_body, task_body
+from .._progress import Progress
 from . import events
 from .transport import Transport
+
+R = TypeVar("R")
+T = TypeVar("T")
 
 BATCH_MAX = 1000  # tasks in one request
 ALL: Sequence[str] = []  # this very list is the default of task_ids; other empty lists mean none
@@ -30,6 +35,8 @@ class _Submitted(msgspec.Struct):
     error: str = ""
     code: str | None = None
     retry_after_ms: int | None = None
+    http_status: int = 422
+    effect: str = "unknown"
 
 
 class _SubmittedTasks(msgspec.Struct):
@@ -74,6 +81,7 @@ class _Steps(msgspec.Struct):
     next_after: int | None = None
 
 
+@shows_effects
 class Tasks:
     """The tasks of all queues. `client.tasks` is one."""
 
@@ -86,57 +94,79 @@ class Tasks:
         The payload is any JSON value, a dataclass or a pydantic model. If the queue is full, the
         client waits and tries again, and finally raises QueueFull.
         """
-        body = task_body({"payload": payload, **options})
-        body.setdefault("idempotency_key", _requests.new_key())  # makes it safe to repeat the request
+        key = options.get("idempotency_key") or _requests.new_key()  # makes it safe to repeat the request
+        task = {"payload": payload, **options, "idempotency_key": key}
         path = _requests.path("queues", queue, "tasks")
-        return (self._transport.call("POST", path, _Submitted, body)).task_id
+        return self._post_keyed(path, _Submitted, Progress([task], key), task_body(task), lambda one: one.task_id)
+
+    def _post_keyed(
+        self, path: str, wanted: type[R], progress: Progress[T], body: object, result_of: Callable[[R], T]
+    ) -> T:
+        """Sends one item that has an idempotency key. An error can send it again under that key."""
+        content = _json.frozen(body)
+
+        def go_on() -> T:
+            with progress.reported(go_on), progress.sending([0]):
+                progress.store([0], [result_of(self._transport.call("POST", path, wanted, content))])
+            return progress.stored[0]
+
+        return go_on()
 
     def submit_many(self, queue: str, tasks: Iterable[NewTask], *, idempotency_key: str | None = None) -> Ids:
         """Submits many tasks and returns their ids, in the same order.
 
         Tasks can depend on each other: give a `ref` to some, and name it in `depends_on` of others.
         Then there may be at most 1,000 tasks, and the server accepts all of them or none. With an
-        `idempotency_key`, a second call with the same tasks submits nothing and returns the same
-        ids.
-        """
-        prefix = idempotency_key or _requests.new_key()
-        bodies = [{"idempotency_key": f"{prefix}/{i}", **task_body(task)} for i, task in enumerate(tasks)]
-        related = any("ref" in body or "queue" in body for body in bodies)
-        size = max(1, len(bodies)) if related else BATCH_MAX
-        ids: list[str] = []
-        for start in range(0, len(bodies), size):
-            ids += self._submit_batch(queue, bodies[start : start + size])
-        return ids
+        `idempotency_key`, a second call with the same tasks submits only the missing ones.
 
-    def _submit_batch(self, queue: str, bodies: Sequence[Mapping[str, Any]]) -> Ids:
-        ids = [""] * len(bodies)
-        missing = list(range(len(bodies)))
+        An error has the ids of the accepted tasks in `stored`, and its `resume()` submits the others.
+        """
+        path = _requests.path("queues", queue, "tasks")
+        key = idempotency_key or _requests.new_key()
+        progress = Progress[str]([], key)
+        bodies: list[msgspec.Raw] = []
+        related = False
+        for i, task in enumerate(tasks):
+            keyed = {**task, "idempotency_key": task.get("idempotency_key") or f"{key}/{i}"}
+            body = task_body(keyed)
+            related = related or "ref" in body or "queue" in body
+            progress.items.append(keyed)
+            bodies.append(_json.frozen(body))
+        size = len(bodies) if related else BATCH_MAX
+
+        def go_on() -> Ids:
+            with progress.reported(go_on):
+                missing = progress.missing(range(len(bodies)))
+                for start in range(0, len(missing), size):
+                    self._submit_batch(path, bodies, missing[start : start + size], progress)
+            return progress.results()
+
+        return go_on()
+
+    def _submit_batch(
+        self, path: str, bodies: Sequence[msgspec.Raw], batch: Sequence[int], progress: Progress[str]
+    ) -> None:
+        """Submits the tasks at some positions, and repeats those that the server refuses for now."""
         attempts = _requests.Attempts(1, repeatable=True)
-        end = time.monotonic() + _requests.RETRY_SECONDS
+        end = time.monotonic() + self._transport.retry_seconds
+        missing = batch
         while True:
-            path = _requests.path("queues", queue, "tasks")
-            batch = {"tasks": [bodies[i] for i in missing]}
-            answers = (self._transport.call("POST", path, _SubmittedTasks, batch)).tasks
-            refused: list[int] = []
-            pause = 0.0
-            for i, answer in zip(missing, answers, strict=True):
-                ids[i] = answer.task_id
-                if answer.error:
-                    refused.append(i)
-                    retry_after = (answer.retry_after_ms or 0) / 1000 or None
-                    status = 429 if answer.code == "queue_full" else 422
-                    error = _requests.refusal(status, f"tasks[{i}]: {answer.error}", answer.code, retry_after)
-                    next_pause = attempts.next(error)
-                    if next_pause is None or time.monotonic() + next_pause > end:
-                        raise error
-                    pause = next_pause
-            if not refused:
-                slow_down = max((answer.retry_after_ms or 0 for answer in answers), default=0) / 1000
-                if slow_down and len(bodies) == BATCH_MAX:
-                    self._transport.pause(min(slow_down, BACKPRESSURE_PAUSE_MAX))
-                return ids
-            missing = refused
+            with progress.sending(missing):
+                body = {"tasks": [bodies[i] for i in missing]}
+                answers = (self._transport.call("POST", path, _SubmittedTasks, body)).tasks
+                error = _note_answers(progress, missing, answers)
+            if error is None:
+                break
+
+            pause = attempts.next(error)
+            if pause is None or time.monotonic() + pause > end:
+                raise error
+            missing = progress.missing(missing)
             self._transport.pause(pause)
+
+        slow_down = max((answer.retry_after_ms or 0 for answer in answers), default=0) / 1000
+        if slow_down and len(progress.stored) < len(bodies):
+            self._transport.pause(min(slow_down, BACKPRESSURE_PAUSE_MAX))
 
     def get(self, task_id: str) -> models.Task:
         """Returns the current state of a task."""
@@ -169,7 +199,7 @@ class Tasks:
             left = _requests.WAIT_SECONDS if end is None else max(0.0, end - time.monotonic())
             wait = 0 if in_function else min(left, _requests.WAIT_SECONDS)
             body = {"task_ids": missing[:BATCH_MAX], "wait_ms": int(wait * 1000)}
-            answer = self._transport.call("POST", "/tasks/results", _Results, body, wait=wait)
+            answer = self._transport.call("POST", "/tasks/results", _Results, body, wait=wait, reads=True)
             for task in answer.tasks:
                 value = _value(task)
                 if value is _running:
@@ -220,7 +250,7 @@ class Tasks:
         """Iterates over all matching tasks, the newest first."""
         body = selection_body(selection)
         while True:
-            page = self._transport.call("POST", "/tasks/scroll", _Page, body)
+            page = self._transport.call("POST", "/tasks/scroll", _Page, body, reads=True)
             for task in page.tasks:
                 yield task
             if page.next_after is None:
@@ -230,7 +260,7 @@ class Tasks:
     def count(self, **selection: Unpack[TaskSelection]) -> int:
         """Returns the number of matching tasks."""
         body = selection_body(selection)
-        return (self._transport.call("POST", "/tasks/count", _Count, body)).count
+        return (self._transport.call("POST", "/tasks/count", _Count, body, reads=True)).count
 
     def change(
         self,
@@ -254,14 +284,21 @@ class Tasks:
         select = selection_body(selection)
         times = {"run_at": run_at, "deadline": deadline, "timeout": timeout}
         fields = {"priority": priority, "max_attempts": max_attempts, "payload": payload, "metadata": metadata}
-        body = {"select": select, "action": action, "with_run": with_run, **task_body({**times, **fields})}
-        changed = 0
-        while True:
-            answer = self._transport.call("POST", "/tasks/change", _Changed, body, repeatable=False)
-            changed += answer.changed
-            if answer.next_after is None:
-                return changed
-            select["after"] = answer.next_after
+        body = {"action": action, "with_run": with_run, **task_body({**times, **fields})}
+        progress = Progress[int]([dict(select)])  # the items are the selections of the requests so far
+
+        def go_on() -> int:
+            with progress.reported(go_on):
+                while pages := progress.missing(range(len(progress.items))):
+                    with progress.sending(pages):
+                        page = body | {"select": progress.items[-1]}
+                        answer = self._transport.call("POST", "/tasks/change", _Changed, page, repeatable=False)
+                        if answer.next_after is not None:
+                            progress.items.append(select | {"after": answer.next_after})
+                        progress.store(pages, [answer.changed])
+            return sum(progress.results())
+
+        return go_on()
 
     def cancel(self, task_id: str) -> models.Task:
         """Cancels a task and the children that it has called. Running functions are stopped."""
@@ -304,9 +341,10 @@ class Tasks:
 
         Raises TaskEnded if the task has ended. It ignores a second message with the same key.
         """
-        body = {"message": message, "topic": topic, "idempotency_key": idempotency_key or _requests.new_key()}
+        key = idempotency_key or _requests.new_key()
+        body = {"message": message, "topic": topic, "idempotency_key": key, **_given(by=by)}
         path = _requests.path("tasks", task_id, "messages")
-        return self._transport.call("POST", path, models.Task, body | _given(by=by))
+        return self._post_keyed(path, models.Task, Progress([message], key), body, lambda task: task)
 
     def rerun(self, task_id: str, step: str | None = None, *, keep_later: bool = False) -> models.Task:
         """Runs a task again from a step, on a worker of any version. The task may wait or have
@@ -337,6 +375,24 @@ class Tasks:
 
 
 _running = object()
+
+
+def _note_answers(
+    progress: Progress[str], positions: Sequence[int], answers: Sequence[_Submitted]
+) -> errors.VectordError | None:
+    """Notes what has become of each task. Returns the first final refusal, or else the first one."""
+    refusals: list[errors.VectordError] = []
+    for i, answer in zip(positions, answers, strict=True):
+        if not answer.error:
+            progress.stored[i] = answer.task_id
+            continue
+
+        retry_after = (answer.retry_after_ms or 0) / 1000 or None
+        message = f"tasks[{i}]: {answer.error}"
+        refusals.append(_requests.refusal(answer.http_status, message, answer.code, retry_after, answer.effect))
+        if refusals[-1].effect != "none":
+            progress.doubt([i])
+    return min(refusals, key=lambda error: isinstance(error, errors.Unavailable), default=None)
 
 
 def _given(**fields: object) -> dict[str, object]:

@@ -1,0 +1,81 @@
+"""Notes how far a call of several requests has come, so that it can go on after an error."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Generator, Iterable
+from typing import Generic, TypeVar
+
+from ._effects import Call, Resume
+
+R = TypeVar("R")
+
+
+class Progress(Generic[R]):
+    """The state of each item of a call, by its position. The call and all its resumptions share it."""
+
+    def __init__(self, items: Iterable[object], idempotency_key: str | None = None) -> None:
+        self.items = list(items)
+        self.idempotency_key = idempotency_key
+        self.stored: dict[int, R] = {}
+        self._doubted: set[int] = set()  # an item stays unknown until it is stored, whatever refuses it later
+
+    def results(self) -> list[R]:
+        """Returns the results of all items, which must be stored."""
+        return [self.stored[i] for i in range(len(self.items))]
+
+    def missing(self, positions: Iterable[int]) -> list[int]:
+        """Returns the positions of the items that must still be sent."""
+        return [i for i in positions if i not in self.stored]
+
+    def store(self, positions: Iterable[int], results: Iterable[R]) -> None:
+        """Notes the results of items."""
+        self.stored.update(zip(positions, results, strict=True))
+
+    def doubt(self, positions: Iterable[int]) -> None:
+        """Notes that items may be stored."""
+        self._doubted.update(positions)
+
+    @contextlib.contextmanager
+    def sending(self, positions: Iterable[int]) -> Generator[None]:
+        """Surrounds the request for some items, and the notes of its response."""
+        call, noted = Call(apart=True), False  # the server may accept a request, and refuse all its items
+        try:
+            with call:
+                yield
+            noted = True
+        finally:
+            if call.unknown or (call.accepted and not noted):
+                self.doubt(positions)
+
+    @contextlib.contextmanager
+    def reported(self, go_on: Callable[[], object]) -> Generator[None]:
+        """Surrounds all requests. Any exception that leaves it gets the progress, and `go_on` as its
+        `resume`."""
+        with Call() as call:
+            try:
+                yield
+            except BaseException as error:
+                self._describe(error, go_on)
+                raise
+            finally:
+                call.accepted = bool(self.stored)
+                call.unknown = bool(self.missing(self._doubted))
+
+    def _describe(self, error: BaseException, go_on: Callable[[], object]) -> None:
+        missing = self.missing(range(len(self.items)))
+        unknown = {i: self.items[i] for i in missing if i in self._doubted}
+        not_stored = {i: self.items[i] for i in missing if i not in self._doubted}
+        vars(error).update(
+            stored=dict(sorted(self.stored.items())),
+            unknown=unknown,
+            not_stored=not_stored,
+            idempotency_key=self.idempotency_key,
+            resume=Resume(go_on),
+        )
+
+        if len(self.items) > 1:
+            error.add_note(
+                f"Of {len(self.items):,} items, {len(self.stored):,} are stored, {len(unknown):,} may be, "
+                f"and {len(not_stored):,} are not. The error's resume() goes on from there."
+            )
