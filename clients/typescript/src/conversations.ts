@@ -1,6 +1,6 @@
 import type {DocumentPassage} from './documents.js';
 import {type Duration, toMilliseconds} from './duration.js';
-import {NotFound} from './errors.js';
+import {invalid, NotFound} from './errors.js';
 import {localZone, Memories, type Memory, memoryBody, type MemorySelection, type Owner} from './memories.js';
 import {pathOf, type Transport} from './transport.js';
 
@@ -100,7 +100,7 @@ export class ScopedMemory {
     async recall(question: readonly unknown[] | object | string = '', options: RecallOptions = {}): Promise<Context> {
         type Found = {text: string; tokens: number; memories: (Memory & {scope: Owner})[]; documents?: DocumentPassage[]};
         const body = {...this.body(options), text: historyOf(question ?? '')};
-        const found = await this.transport.call<Found>('POST', pathOf('collections', this.collection, 'memories', 'recall'), {body});
+        const found = await this.transport.call<Found>('POST', pathOf('collections', this.collection, 'memories', 'recall'), {reads: true, body});
         return new Context(found.text, found.tokens, found.memories.map(({scope, ...memory}) => ({...memory, ...scope})), found.documents ?? []);
     }
 
@@ -109,7 +109,7 @@ export class ScopedMemory {
      * further facts. Returns their number.
      */
     async forget(...nothing: never[]): Promise<number> {
-        if (nothing.length > 0) throw new TypeError('forget() deletes everything, and takes no arguments: use memories(collection).forget(id)');
+        if (nothing.length > 0) throw invalid('forget() deletes everything, and takes no arguments: use memories(collection).forget(id)');
         try {
             return await new Memories(this.transport, this.collection).forgetAll({...this.owner, includePinned: true});
         } catch (error) {

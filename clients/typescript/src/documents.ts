@@ -1,5 +1,7 @@
+import {invalid} from './errors.js';
 import {fromServer, stringify} from './json.js';
-import {batches, batchMax, builtInModelSize, createCollection} from './memories.js';
+import {batches, batchMax, builtInModelSize, createCollection, type Write} from './memories.js';
+import {Progress, slices, type StopOptions} from './progress.js';
 import {pathOf, type Transport} from './transport.js';
 
 const vectorsWaitMs = 20_000; // how long the server waits for the vectors of new passages
@@ -138,23 +140,36 @@ export class Documents {
      * by their words at once.
      */
     async add(name: string, content: string | readonly string[], {wait = true, ...options}: DocumentOptions & DocumentWriteOptions = {}): Promise<StoredDocument> {
-        const [stored] = await this.addMany([{...options, name, ...(typeof content === 'string' ? {text: content} : {pages: content})}], {wait});
-        return stored as StoredDocument;
+        const {progress, store} = this.addition([{...options, name, ...(typeof content === 'string' ? {text: content} : {pages: content})}], wait);
+        return progress.run(async () => (await store())[0] as StoredDocument);
     }
 
-    /** Stores many documents. */
-    async addMany(documents: Iterable<NewDocument>, {wait = true}: DocumentWriteOptions = {}): Promise<StoredDocument[]> {
+    /**
+     * Stores many documents. An error has the results so far in `stored`, and its `resume()` stores
+     * the others.
+     */
+    async addMany(documents: Iterable<NewDocument>, {wait = true, signal}: DocumentWriteOptions & StopOptions = {}): Promise<StoredDocument[]> {
+        const {progress, store} = this.addition(documents, wait);
+        return progress.run(store, {signal});
+    }
+
+    private addition(documents: Iterable<NewDocument>, wait: boolean): Write<StoredDocument> {
         const bodies = Array.from(documents, (document): Record<string, unknown> => ({...document}));
         // Never empty a document because a variable was not set.
         const blank = bodies.find((body) => (body['text'] ?? body['pages'] ?? null) === null);
-        if (blank) throw new TypeError(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
-        const stored: StoredDocument[] = [];
-        for (const batch of batches(bodies)) {
-            const options = {body: {documents: batch}, query: {wait}, waitMs: wait ? vectorsWaitMs : 0};
-            const result = await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, options);
-            stored.push(...result.documents);
-        }
-        return stored;
+        if (blank) throw invalid(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
+
+        const requests = batches(bodies, (batch) => ({documents: batch}));
+        const progress = new Progress<StoredDocument>(bodies);
+        const store = async () => {
+            for (const {positions, content} of requests) {
+                if (progress.missing(positions).length === 0) continue;
+                const options = {content, query: {wait}, waitMs: wait ? vectorsWaitMs : 0, ...progress.sending(positions)};
+                progress.store(positions, (await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, options)).documents);
+            }
+            return progress.results();
+        };
+        return {progress, store};
     }
 
     /**
@@ -170,13 +185,13 @@ export class Documents {
 
     /** Finds passages by the meaning and the words of a text, the best first. */
     async search(text: string, options: DocumentSearchOptions = {}): Promise<FoundPassages> {
-        const {passages, embedding} = await this.transport.call<Found>('POST', `${this.path}/search`, {body: {...options, text}});
+        const {passages, embedding} = await this.transport.call<Found>('POST', `${this.path}/search`, {reads: true, body: {...options, text}});
         return embedding ? Object.assign(passages, {waiting: embedding.waiting}) : passages;
     }
 
     /** Returns the whole text of a document, as searches see it. */
     read(name: string): Promise<DocumentText> {
-        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {body: {name}});
+        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {reads: true, body: {name}});
     }
 
     /**
@@ -185,26 +200,35 @@ export class Documents {
      */
     readAround({document, revision, position}: PassagePlace, {passages = 1} = {}): Promise<DocumentText> {
         const body = {name: document, revision, from: Math.max(position - passages, 1), to: position + passages};
-        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {body});
+        return this.transport.call<DocumentText>('POST', `${this.path}/read`, {reads: true, body});
     }
 
     /** Iterates over the documents whose names begin with `prefix`, sorted by name. */
     async *list({prefix}: {prefix?: string} = {}): AsyncGenerator<DocumentInfo, void, undefined> {
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
-            const page = await this.transport.call<Page>('POST', `${this.path}/list`, {body: {prefix, after}});
+            const page = await this.transport.call<Page>('POST', `${this.path}/list`, {reads: true, body: {prefix, after}});
             yield* page.documents;
             after = page.nextAfter ?? undefined;
         }
     }
 
-    /** Deletes documents with their passages, and returns how many of them existed. */
-    async delete(names: string | readonly string[]): Promise<number> {
+    /**
+     * Deletes documents with their passages, and returns how many of them existed. An error has the
+     * names that are gone in `stored`, and its `resume()` deletes the others.
+     */
+    async delete(names: string | readonly string[], {signal}: StopOptions = {}): Promise<number> {
         const all = [names].flat();
+        const progress = new Progress<string>(all);
         let deleted = 0;
-        for (let start = 0; start < all.length; start += batchMax) {
-            const body = {names: all.slice(start, start + batchMax)};
-            deleted += (await this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body})).deleted;
-        }
-        return deleted;
+        const deleteMissing = async () => {
+            for (const batch of slices(progress.missing(), batchMax)) {
+                const some = batch.map((i) => all[i] as string);
+                const answer = await this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body: {names: some}, ...progress.sending(batch)});
+                deleted += answer.deleted;
+                progress.store(batch, some);
+            }
+            return deleted;
+        };
+        return progress.run(deleteMissing, {signal});
     }
 }

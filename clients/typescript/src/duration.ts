@@ -1,3 +1,5 @@
+import {invalid} from './errors.js';
+
 /**
  * A time span: a number of milliseconds, as for `setTimeout`, or a text such as `'500ms'`, `'30s'`,
  * `'5m'`, `'2h'` or `'7d'`.
@@ -9,7 +11,7 @@ const units = {ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000};
 export function toMilliseconds(duration: Duration): number {
     const [, amount, unit] = /^([\d.]+)(ms|s|m|h|d)$/.exec(String(duration)) ?? [];
     const result = typeof duration === 'number' ? duration : Number(amount) * units[unit as keyof typeof units];
-    if (!(result >= 0)) throw new TypeError(`${JSON.stringify(duration)} is no duration, expected one like '30s', or milliseconds`);
+    if (!(result >= 0)) throw invalid(`${JSON.stringify(duration)} is no duration, expected one like '30s', or milliseconds`);
     return result;
 }
 

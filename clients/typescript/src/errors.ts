@@ -1,14 +1,24 @@
 import type {TaskError} from './schema.js';
 
+/**
+ * With `none`, a failed call has changed nothing. With `unknown`, some or all of it may have taken
+ * effect.
+ */
+export type Effect = 'none' | 'unknown';
+
 /** What an error of the server says besides its message. */
 export interface ErrorDetails {
     status?: number | undefined;
     code?: string | undefined;
     retryAfterMs?: number | undefined;
+    effect?: Effect;
     cause?: unknown;
 }
 
-/** An error of the server, or of the connection to it. */
+/**
+ * An error of the server, or of the connection to it. Other errors of a call have an `effect` and
+ * its progress too, such as a TypeError.
+ */
 export class VectordError extends Error {
     override name = 'VectordError';
     /** The HTTP status, if the server answered. */
@@ -17,14 +27,37 @@ export class VectordError extends Error {
     readonly code: string | undefined;
     /** How long the server wants you to wait before you try again. */
     readonly retryAfterMs: number | undefined;
+    /** Whether the call may have changed something nevertheless. */
+    readonly effect: Effect;
 
-    constructor(message: string, {status, code, retryAfterMs, cause}: ErrorDetails = {}) {
+    /** The results of the items that a call such as `submitMany` has stored, by their positions. */
+    declare readonly stored?: ReadonlyMap<number, unknown>;
+    /** The items that may be stored. */
+    declare readonly unknown?: ReadonlyMap<number, unknown>;
+    /** The items that were never sent, or were refused. */
+    declare readonly notStored?: ReadonlyMap<number, unknown>;
+    /** The key of the call, also if the client has drawn it. */
+    declare readonly idempotencyKey?: string;
+    /** Goes on with the call, repeats nothing, and returns what the call would have returned. */
+    declare readonly resume?: <Result = unknown>(options?: {signal?: AbortSignal}) => Promise<Result>;
+
+    constructor(message: string, {status, code, retryAfterMs, effect = 'none', cause}: ErrorDetails = {}) {
         super(message, cause === undefined ? undefined : {cause});
         this.status = status;
         this.code = code;
         this.retryAfterMs = retryAfterMs;
+        this.effect = effect;
     }
 }
+
+/** Sets the `effect` of anything that was thrown, and returns it. */
+export function setEffect<Thrown>(error: Thrown, effect: Effect): Thrown {
+    if (typeof error === 'object' && error !== null) Reflect.set(error, 'effect', effect);
+    return error;
+}
+
+/** Returns the error for an argument that the client refuses before it sends anything. */
+export const invalid = (message: string): TypeError => setEffect(new TypeError(message), 'none');
 
 /** The server does not accept the request as it is. Sending it again does not help. */
 export class InvalidRequest extends VectordError {

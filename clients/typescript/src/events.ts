@@ -7,9 +7,6 @@ import {backoff, pathOf, type Transport} from './transport.js';
 const silenceMaxMs = 10_000; // the server sends something every 5 seconds
 const openingMs = 4_000; // for the first attempt; it doubles with each failure
 
-/** An error in a stream has no status. These beginnings mean that another node may do better. */
-const away = /^(Service unavailable|Timeout): /;
-
 /** A change of a task. */
 export interface TaskEvent {
     /** Later events have greater ids. To continue after an event, pass its id as `after`. */
@@ -163,8 +160,9 @@ async function* messages<Message>(
                 if (signal?.aborted) return;
                 if (data === undefined) continue;
                 if (fields.get('event') === 'error') {
-                    const {error, ...details} = fromServer(parse(data)) as {error: string; code?: string};
-                    throw refusal(error, {...details, status: away.test(error) ? 503 : undefined});
+                    // Without a status, the next connection tells what is wrong.
+                    const {error, code, httpStatus = 503} = fromServer(parse(data)) as {error: string; code?: string; httpStatus?: number};
+                    throw refusal(error, {code, status: httpStatus});
                 }
                 yield fromServer(parse(data)) as Message;
             }

@@ -22,6 +22,7 @@ export class Flags {
                 headers: {'Content-Type': 'application/json'},
                 content: stringify({context}),
                 retryForMs: 0,
+                reads: true,
             });
             const {value = fallback} = parse(new TextDecoder().decode(content)) as {value?: T};
             return value;

@@ -6,6 +6,7 @@ export type {Duration} from './duration.js';
 export type {Logger} from './engine.js';
 export {
     Conflict,
+    type Effect,
     EventsLost,
     Forbidden,
     InvalidRequest,
@@ -37,6 +38,7 @@ export type {
 } from './memories.js';
 export type {Context, RecallOptions, Remembered, RememberOptions, ScopedMemory, ScopedMemoryOptions} from './conversations.js';
 export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspended} from './outcomes.js';
+export type {StopOptions} from './progress.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
 export type {AskOptions, Child, ChildOptions, DelegateOptions, LogLevel, ReceiveOptions, RunningTask, StepOptions, WaitFor} from './running.js';

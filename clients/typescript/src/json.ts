@@ -1,3 +1,4 @@
+import {invalid} from './errors.js';
 import {dates, free} from './schema.js';
 
 /*
@@ -26,7 +27,7 @@ export function stringify(value: unknown): string {
     let hasMarks = false;
     const text = JSON.stringify(value ?? null, function (this: Record<string, unknown>, key, field: unknown) {
         const lost = lossOf(this[key], field);
-        if (lost) throw new TypeError(`${key ? `the field ${JSON.stringify(key)}` : 'the value'} is ${lost}, which is no JSON`);
+        if (lost) throw invalid(`${key ? `the field ${JSON.stringify(key)}` : 'the value'} is ${lost}, which is no JSON`);
         // The exponent keeps a large number from coming back as a bigint.
         const large = typeof field === 'number' && Math.abs(field) > Number.MAX_SAFE_INTEGER;
         if (!large && typeof field !== 'bigint') return field;

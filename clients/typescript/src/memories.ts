@@ -1,7 +1,8 @@
 import {type Duration, toSeconds} from './duration.js';
-import {Conflict, NotFound} from './errors.js';
+import {Conflict, invalid, NotFound} from './errors.js';
 import {fromServer} from './json.js';
-import {newKey, pathOf, type Transport} from './transport.js';
+import {Progress, type StopOptions} from './progress.js';
+import {encodeBody, newKey, pathOf, type Transport} from './transport.js';
 
 export const batchMax = 1000; // memories or documents in one request
 const batchCharactersMax = 250_000; // of their texts, unless there is only one
@@ -155,7 +156,7 @@ export function memoryBody(fields: Fields): Record<string, unknown> {
     for (const [name, value] of Object.entries(scope)) {
         if (!(name in fields)) delete scope[name];
         // Never use the memories of all users because a variable was not set.
-        else if (!value) throw new TypeError(`${name} is ${JSON.stringify(value)}: say whom the memories belong to, or leave it out`);
+        else if (!value) throw invalid(`${name} is ${JSON.stringify(value)}: say whom the memories belong to, or leave it out`);
     }
     return {
         ...body,
@@ -189,30 +190,48 @@ export class Memories {
 
     /** Stores a memory. */
     async add(text: string, {dedup, ...options}: MemoryOptions & {dedup?: Dedup} = {}): Promise<StoredMemory> {
-        const [stored] = await this.addMany([{...options, text}], {dedup});
-        return stored as StoredMemory;
+        const {progress, store} = this.addition([{...options, text}], dedup);
+        return progress.run(async () => (await store())[0] as StoredMemory);
     }
 
-    /** Stores many memories. */
-    async addMany(memories: Iterable<NewMemory>, {dedup}: {dedup?: Dedup | undefined} = {}): Promise<StoredMemory[]> {
-        const bodies = Array.from(memories, (memory) => memoryBody(memory));
-        const stored: StoredMemory[] = [];
-        for (const batch of batches(bodies)) {
-            const body = {memories: batch, ...(dedup && {dedup: {action: dedup}})};
-            stored.push(...(await this.write(body)));
-        }
-        return stored;
+    /**
+     * Stores many memories. With an `idempotencyKey`, a second call with the same memories stores
+     * only the missing ones.
+     *
+     * An error has the results so far in `stored`, and its `resume()` stores the others.
+     */
+    async addMany(memories: Iterable<NewMemory>, {dedup, idempotencyKey, signal}: {dedup?: Dedup | undefined; idempotencyKey?: string} & StopOptions = {}): Promise<StoredMemory[]> {
+        const {progress, store} = this.addition(memories, dedup, idempotencyKey);
+        return progress.run(store, {signal});
     }
 
     /** Replaces a memory by a new one for the same owner. The old one remains in the history. */
     async correct(id: PointId, text: string, options: MemoryOptions = {}): Promise<StoredMemory> {
-        const [stored] = await this.write({text, supersedes: id, ...memoryBody(options)});
-        return stored as StoredMemory;
+        const memory = {text, supersedes: id, ...options};
+        const {progress, store} = this.write([memory], [{positions: [0], content: encodeBody(memoryBody(memory))}]);
+        return progress.run(async () => (await store())[0] as StoredMemory);
     }
 
-    private async write(body: unknown): Promise<StoredMemory[]> {
-        const headers = {'Idempotency-Key': newKey()};
-        return (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, {body, headers})).memories;
+    private addition(memories: Iterable<NewMemory>, dedup: Dedup | undefined, key?: string): Write<StoredMemory> {
+        const items = Array.from(memories, (memory) => ({...memory}));
+        const bodyOf = (batch: unknown[]) => ({memories: batch, ...(dedup && {dedup: {action: dedup}})});
+        return this.write(items, batches(items.map(memoryBody), bodyOf), key);
+    }
+
+    /** Prepares a write that sends each batch always under the same key. */
+    private write(items: unknown[], requests: Batch[], given?: string): Write<StoredMemory> {
+        const key = given || newKey();
+        const progress = new Progress<StoredMemory>(items, key);
+        const store = async () => {
+            for (const {positions, content} of requests) {
+                if (progress.missing(positions).length === 0) continue;
+                const headers = {'Idempotency-Key': `${encodeURIComponent(key)}/${positions[0]}`};
+                const options = {content, headers, ...progress.sending(positions)};
+                progress.store(positions, (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, options)).memories);
+            }
+            return progress.results();
+        };
+        return {progress, store};
     }
 
     /** Finds memories by the meaning, words and dates of a text, or by a vector. */
@@ -223,7 +242,7 @@ export class Memories {
             timeZone: options.timeZone ?? localZone(),
             ...(halfLife !== undefined && {recency: {halfLifeSeconds: toSeconds(halfLife)}}),
         };
-        const page = await this.transport.call<Page>('POST', `${this.path}/search`, {body, repeatable: !options.touch});
+        const page = await this.transport.call<Page>('POST', `${this.path}/search`, {body, repeatable: !options.touch, reads: !options.touch});
         return memoriesOf(page);
     }
 
@@ -234,7 +253,7 @@ export class Memories {
     async *list(selection: MemorySelection & {includeMessages?: boolean} = {}): AsyncGenerator<Memory, void, undefined> {
         const fields = memoryBody(selection);
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
-            const page = await this.transport.call<Page>('POST', `${this.path}/list`, {body: {limit: 100, ...fields, after}});
+            const page = await this.transport.call<Page>('POST', `${this.path}/list`, {reads: true, body: {limit: 100, ...fields, after}});
             yield* memoriesOf(page);
             after = page.nextAfter ?? undefined;
         }
@@ -249,7 +268,7 @@ export class Memories {
 
     /** Returns a memory with all that it replaced and all that replaced it, the newest first. */
     async history(id: PointId): Promise<Memory[]> {
-        return memoriesOf(await this.transport.call<Page>('POST', `${this.path}/history`, {body: {id}}));
+        return memoriesOf(await this.transport.call<Page>('POST', `${this.path}/history`, {reads: true, body: {id}}));
     }
 
     /**
@@ -322,18 +341,35 @@ export async function createCollection(transport: Transport, path: string, size:
     }
 }
 
-/** Divides new memories or documents into requests that the server embeds within seconds. */
-export function* batches(bodies: Record<string, unknown>[]): Generator<Record<string, unknown>[], void, undefined> {
-    let batch: Record<string, unknown>[] = [];
+/** One request of a write: the positions of its items, and its JSON. */
+interface Batch {
+    positions: number[];
+    content: string;
+}
+
+/** A write of memories or documents. `store` sends the missing ones, and returns all results. */
+export interface Write<Result> {
+    progress: Progress<Result>;
+    store: () => Promise<Result[]>;
+}
+
+/**
+ * Divides new memories or documents into requests that the server embeds within seconds.
+ * Idempotency keys rely on equal bodies getting equal batches.
+ */
+export function batches(bodies: Record<string, unknown>[], bodyOf: (batch: unknown[]) => unknown): Batch[] {
+    const groups: number[][] = [];
     let characters = 0;
-    for (const body of bodies) {
+    for (const [i, body] of bodies.entries()) {
         const size = String(body['text'] ?? body['pages']).length;
-        if (batch.length === batchMax || (batch.length > 0 && characters + size > batchCharactersMax)) {
-            yield batch;
-            [batch, characters] = [[], 0];
+        const last = groups.at(-1);
+        if (last && last.length < batchMax && characters + size <= batchCharactersMax) {
+            last.push(i);
+            characters += size;
+        } else {
+            groups.push([i]);
+            characters = size;
         }
-        batch.push(body);
-        characters += size;
     }
-    if (batch.length > 0) yield batch;
+    return groups.map((positions) => ({positions, content: encodeBody(bodyOf(positions.map((i) => bodies[i])))}));
 }

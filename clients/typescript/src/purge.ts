@@ -1,5 +1,5 @@
 import {sleep} from './duration.js';
-import {Conflict} from './errors.js';
+import {Conflict, setEffect, VectordError} from './errors.js';
 import type {Transport} from './transport.js';
 
 const pauseMs = 250;
@@ -26,7 +26,13 @@ async function ask(transport: Transport, method: 'GET' | 'POST', signal?: AbortS
 export const purgeStatus = (transport: Transport): Promise<Purge> => ask(transport, 'GET');
 
 export async function purge(transport: Transport, signal?: AbortSignal): Promise<void> {
-    let state = await ask(transport, 'POST', signal);
+    const begun = await ask(transport, 'POST', signal);
+    await completion(transport, begun, signal).catch((error: unknown) => {
+        throw error instanceof VectordError ? setEffect(error, 'unknown') : error; // the purge goes on
+    });
+}
+
+async function completion(transport: Transport, state: Purge, signal?: AbortSignal): Promise<void> {
     const requested = state.requestedAt as Date;
     while (state.purgedThrough === undefined || state.purgedThrough < requested) {
         if (state.status === 'blocked') {

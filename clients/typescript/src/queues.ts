@@ -83,7 +83,7 @@ export class Agents {
      * are the best functions or agents, at most `limit`, by default 10.
      */
     route(queue: string, {text, vector, tags, limit}: Pick<TaskOptions, 'text' | 'vector' | 'tags'> & {limit?: number} = {}): Promise<Decision> {
-        return this.transport.call('POST', '/route', {body: {queue, text, vector: vector && Array.from(vector), tags, limit}});
+        return this.transport.call('POST', '/route', {reads: true, body: {queue, text, vector: vector && Array.from(vector), tags, limit}});
     }
 
     /** Gives an agent no new tasks. It finishes those that it has. */

@@ -1,5 +1,6 @@
 import {currentScope} from './context.js';
 import {type Duration, toMilliseconds, toSeconds} from './duration.js';
+import {invalid} from './errors.js';
 import {parse, stringify} from './json.js';
 import type {State} from './schema.js';
 import {type Answer, pathOf, type Transport, waitMaxMs} from './transport.js';
@@ -67,7 +68,7 @@ export class States {
      * everything else as JSON.
      */
     async set(key: string, value: unknown, {version, ttl, owner}: SetStateOptions = {}): Promise<number> {
-        if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw new TypeError('the text has half of a surrogate pair, which UTF-8 cannot hold');
+        if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw invalid('the text has half of a surrogate pair, which UTF-8 cannot hold');
         const asItIs = typeof value === 'string' || value instanceof Uint8Array;
         const type = typeof value === 'string' ? 'text/plain; charset=utf-8' : asItIs ? 'application/octet-stream' : 'application/json';
         const {tenant, taskId} = owner ?? runningOwner();

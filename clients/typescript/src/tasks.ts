@@ -1,14 +1,14 @@
 import {type Duration, sleep, toMilliseconds, toSeconds} from './duration.js';
-import {refusal, TaskCancelled, TaskFailed, Unavailable} from './errors.js';
+import {invalid, refusal, TaskCancelled, TaskFailed, Unavailable, type VectordError} from './errors.js';
 import {readOutput, type StreamEvent, type StreamOptions} from './events.js';
 import {stringify} from './json.js';
 import {batchMax} from './limits.js';
+import {Progress, slices, type StopOptions} from './progress.js';
 import type {Decision, Logs, Step, Task, TaskError, TaskStatus, WireTask} from './schema.js';
-import {backoff, newKey, pathOf, type Transport} from './transport.js';
+import {backoff, encodeBody, newKey, pathOf, type Transport} from './transport.js';
 import type {AnyTasks, IdOf, PayloadAnd, PayloadOf, ResultOf, TaskId, TypeName} from './types.js';
 import {blockingWait, endOfWait, insideFunction, notEnded, waitMsUntil, type WaitOptions} from './waiting.js';
 
-const submitForMs = 30_000; // how long a full queue is asked again
 const slowDownMaxMs = 1000;
 const describeForMs = 2000; // how long a wait that has timed out asks for the reason
 
@@ -100,12 +100,14 @@ interface Submitted {
     retryAfterMs?: number;
     error?: string;
     code?: string;
+    httpStatus?: number;
+    effect?: string;
 }
 
 /** Refuses a selection that would select all tasks because a variable was not set. */
 function checked(selection: TaskSelection): TaskSelection {
     for (const [name, value] of Object.entries(selection)) {
-        if (value === undefined || value === null || value === '') throw new TypeError(`${name} is ${JSON.stringify(value)}: say what to select, or leave it out`);
+        if (value === undefined || value === null || value === '') throw invalid(`${name} is ${JSON.stringify(value)}: say what to select, or leave it out`);
     }
     return selection;
 }
@@ -133,21 +135,39 @@ export class Tasks<T = AnyTasks> {
     submit<Type extends TypeName<T>>(queue: string, payload: PayloadOf<T, Type>, options?: TaskOptions<Type>): Promise<IdOf<T, Type>>;
     submit(queue: string, ...payload: PayloadAnd<PayloadOf<T, keyof T>, never>): Promise<IdOf<T, keyof T>>;
     async submit(queue: string, payload?: unknown, options: TaskOptions = {}): Promise<string> {
-        return this.submitOne(queue, {...options, payload});
+        const {progress, submit} = this.submission(queue, {...options, payload});
+        return progress.run(submit);
     }
 
-    private async submitOne(queue: string, task: NewTask): Promise<string> {
-        const body = {idempotencyKey: newKey(), ...taskBody(task)}; // the key makes it safe to repeat the request
-        const {taskId} = await this.transport.call<Submitted>('POST', `${pathOf('queues', queue)}/tasks`, {body});
-        return taskId;
+    /** Returns a function that submits a task unless it is stored, and returns its id. */
+    private submission(queue: string, task: NewTask): {progress: Progress<string>; submit: () => Promise<string>} {
+        const path = `${pathOf('queues', queue)}/tasks`;
+        const keyed = {...task, idempotencyKey: task.idempotencyKey || newKey()}; // the key makes it safe to repeat the request
+        const content = encodeBody(taskBody(keyed));
+        const progress = new Progress<string>([keyed], keyed.idempotencyKey);
+
+        const submit = async () => {
+            if (progress.stored.size === 0) {
+                const {taskId} = await this.transport.call<Submitted>('POST', path, {content, ...progress.sending([0])});
+                progress.store([0], [taskId]);
+            }
+            return progress.stored.get(0) as string;
+        };
+        return {progress, submit};
     }
 
-    /** Submits a task, and waits for its result: `submit` and `result` in one call. */
+    /**
+     * Submits a task, and waits for its result: `submit` and `result` in one call. An error has the
+     * id of the task in `stored`, and its `resume()` waits again.
+     */
     run<Type extends TypeName<T>>(queue: string, payload: PayloadOf<T, Type>, options?: TaskOptions<Type>, wait?: WaitOptions): Promise<ResultOf<T, Type>>;
     run(queue: string, ...payload: PayloadAnd<PayloadOf<T, keyof T>, never>): Promise<ResultOf<T, keyof T>>;
     async run(queue: string, payload?: unknown, options?: TaskOptions, wait?: WaitOptions): Promise<unknown> {
         if (insideFunction()) throw blockingWait();
-        return this.result(await this.submitOne(queue, {...options, payload}), wait);
+        const {progress, submit} = this.submission(queue, {...options, payload});
+        const {signal, ...limit} = wait ?? {};
+        const waitForResult = async (signal: AbortSignal | undefined) => this.result(await submit(), {...limit, ...(signal && {signal})});
+        return progress.run(waitForResult, {signal});
     }
 
     /**
@@ -155,41 +175,49 @@ export class Tasks<T = AnyTasks> {
      *
      * Tasks can depend on each other: give a `ref` to some, and name it in `dependsOn` of others.
      * Then there may be at most 1,000 tasks, and the server accepts all of them or none. With an
-     * `idempotencyKey`, a second call with the same tasks submits nothing and returns the same ids.
+     * `idempotencyKey`, a second call with the same tasks submits only the missing ones.
+     *
+     * An error has the ids of the accepted tasks in `stored`, and its `resume()` submits the others.
      */
-    async submitMany(queue: string, tasks: Iterable<NewTaskOf<T>>, {idempotencyKey = newKey()} = {}): Promise<string[]> {
-        const bodies = Array.from(tasks, (task, i) => ({idempotencyKey: `${idempotencyKey}/${i}`, ...taskBody(task as NewTask)}));
-        const size = bodies.some(({ref, queue}) => (ref ?? queue) !== undefined) ? bodies.length : batchMax;
-        const ids: string[] = [];
-        for (let start = 0; start < bodies.length; start += size) {
-            ids.push(...(await this.submitBatch(queue, bodies.slice(start, start + size))));
+    async submitMany(queue: string, tasks: Iterable<NewTaskOf<T>>, {idempotencyKey, signal}: {idempotencyKey?: string} & StopOptions = {}): Promise<string[]> {
+        const path = `${pathOf('queues', queue)}/tasks`;
+        const key = idempotencyKey || newKey();
+        const items: NewTask[] = [];
+        const bodies: string[] = [];
+        for (const task of tasks as Iterable<NewTask>) {
+            const keyed = {...task, idempotencyKey: task.idempotencyKey || `${key}/${items.length}`};
+            items.push(keyed);
+            bodies.push(encodeBody(taskBody(keyed)));
         }
-        return ids;
+        const size = items.some(({ref, queue}) => (ref ?? queue) !== undefined) ? items.length : batchMax;
+
+        const progress = new Progress<string>(items, key);
+        const submitMissing = async (signal: AbortSignal | undefined) => {
+            for (const batch of slices(progress.missing(), size)) await this.submitBatch(path, bodies, batch, progress, signal);
+            return progress.results();
+        };
+        return progress.run(submitMissing, {signal});
     }
 
-    private async submitBatch(queue: string, bodies: Partial<WireTask>[]): Promise<string[]> {
-        const ids: string[] = [];
-        const end = performance.now() + submitForMs;
-        let missing = [...bodies.keys()];
-        for (let attempt = 1; missing.length > 0; attempt++) {
-            const body = {tasks: missing.map((i) => bodies[i])};
-            const {tasks} = await this.transport.call<{tasks: Submitted[]}>('POST', `${pathOf('queues', queue)}/tasks`, {body});
-            const refused: number[] = [];
-            let pause = 0;
-            for (const [at, {taskId, error, code, retryAfterMs = 0}] of tasks.entries()) {
-                const i = missing[at] as number;
-                ids[i] = taskId;
-                pause = Math.max(pause, retryAfterMs);
-                if (error === undefined) continue;
-                refused.push(i);
-                const reason = refusal(`tasks[${i}]: ${error}`, {code, retryAfterMs});
-                if (!(reason instanceof Unavailable) || performance.now() > end) throw reason;
+    /** Submits the tasks at some positions, and repeats those that the server refuses for now. */
+    private async submitBatch(path: string, bodies: string[], batch: number[], progress: Progress<string>, signal?: AbortSignal): Promise<void> {
+        const end = performance.now() + this.transport.retryForMs;
+        for (let attempt = 1; ; attempt++) {
+            const missing = progress.missing(batch);
+            const content = `{"tasks":[${missing.map((i) => bodies[i]).join()}]}`;
+            const {tasks} = await this.transport.call<{tasks: Submitted[]}>('POST', path, {content, ...progress.sending(missing)});
+            const error = noteAnswers(progress, missing, tasks);
+
+            const wanted = Math.max(0, ...tasks.map(({retryAfterMs = 0}) => retryAfterMs));
+            if (error === undefined) {
+                if (wanted > 0 && progress.stored.size < bodies.length) await sleep(Math.min(wanted, slowDownMaxMs), signal);
+                return;
             }
-            missing = refused;
-            if (missing.length > 0) await sleep(Math.max(pause, backoff(attempt)));
-            else if (pause > 0 && bodies.length === batchMax) await sleep(Math.min(pause, slowDownMaxMs)); // others may follow
+
+            const pause = Math.max(wanted, backoff(attempt));
+            if (!(error instanceof Unavailable) || performance.now() + pause > end) throw error;
+            await sleep(pause, signal);
         }
-        return ids;
     }
 
     /** Returns the current state of a task. */
@@ -235,7 +263,7 @@ export class Tasks<T = AnyTasks> {
             }
             const waitMs = waitMsUntil(end);
             const body = {taskIds: missing.slice(0, batchMax), waitMs};
-            const {tasks} = await this.transport.call<{tasks: Outcome[]}>('POST', '/tasks/results', {body, waitMs, signal});
+            const {tasks} = await this.transport.call<{tasks: Outcome[]}>('POST', '/tasks/results', {reads: true, body, waitMs, signal});
             const before = ended.size;
             for (const task of tasks) {
                 const outcome = outcomeOf<Result>(task);
@@ -287,7 +315,7 @@ export class Tasks<T = AnyTasks> {
     async *list(selection: TaskSelection = {}): AsyncGenerator<Task, void, undefined> {
         for (let after: string | undefined, more = true; more; more = after !== undefined) {
             const body = {...checked(selection), after};
-            const page = await this.transport.call<{tasks: Task[]; nextAfter: string | null}>('POST', '/tasks/scroll', {body});
+            const page = await this.transport.call<{tasks: Task[]; nextAfter: string | null}>('POST', '/tasks/scroll', {reads: true, body});
             yield* page.tasks;
             after = page.nextAfter ?? undefined;
         }
@@ -295,7 +323,7 @@ export class Tasks<T = AnyTasks> {
 
     /** Returns the number of matching tasks. */
     async count(selection: TaskSelection = {}): Promise<number> {
-        return (await this.transport.call<{count: number}>('POST', '/tasks/count', {body: checked(selection)})).count;
+        return (await this.transport.call<{count: number}>('POST', '/tasks/count', {reads: true, body: checked(selection)})).count;
     }
 
     /**
@@ -308,15 +336,18 @@ export class Tasks<T = AnyTasks> {
         selection: TaskSelection,
         {withRun, ...update}: Pick<NewTask, 'priority' | 'runAt' | 'deadline' | 'timeout' | 'maxAttempts' | 'payload' | 'metadata'> & {withRun?: boolean} = {},
     ): Promise<number> {
-        let changed = 0;
-        for (let after: string | undefined, more = true; more; more = after !== undefined) {
-            const body = {select: {...checked(selection), after}, action, withRun, ...taskBody(update)};
-            const options = {body, repeatable: false};
-            const page = await this.transport.call<{changed: number; nextAfter: string | null}>('POST', '/tasks/change', options);
-            changed += page.changed;
-            after = page.nextAfter ?? undefined;
-        }
-        return changed;
+        const select = {...checked(selection)};
+        const fields = {action, withRun, ...taskBody(update)};
+        const progress = new Progress<number>([select]); // the items are the selections of the requests so far
+        return progress.run(async () => {
+            for (let pages = progress.missing(); pages.length > 0; pages = progress.missing()) {
+                const options = {body: {select: progress.items.at(-1), ...fields}, repeatable: false, ...progress.sending(pages)};
+                const page = await this.transport.call<{changed: number; nextAfter: string | null}>('POST', '/tasks/change', options);
+                progress.store(pages, [page.changed]);
+                if (page.nextAfter) progress.items.push({...select, after: page.nextAfter});
+            }
+            return progress.results().reduce((sum, changed) => sum + changed);
+        });
     }
 
     /** Cancels a task and the children that it has called. Their workers are asked to stop. */
@@ -347,7 +378,9 @@ export class Tasks<T = AnyTasks> {
      */
     async send(taskId: string, message: unknown, {topic, by, idempotencyKey = newKey()}: {topic?: string; by?: string; idempotencyKey?: string} = {}): Promise<void> {
         const content = stringify({message: message ?? null, topic, by, idempotency_key: idempotencyKey});
-        await this.transport.exchange('POST', `${pathOf('tasks', taskId)}/messages`, {content});
+        const path = `${pathOf('tasks', taskId)}/messages`;
+        const progress = new Progress([message], idempotencyKey);
+        await progress.run(async () => void (await this.transport.exchange('POST', path, {content, ...progress.sending([0])})));
     }
 
     /**
@@ -365,7 +398,7 @@ export class Tasks<T = AnyTasks> {
      */
     async redrive(queue: string, ...ids: [taskIds?: readonly string[]]): Promise<number> {
         const [taskIds] = ids;
-        if (ids.length > 0 && !taskIds) throw new TypeError(`taskIds is ${taskIds}: give ids, or leave it out for all failed tasks`);
+        if (ids.length > 0 && !taskIds) throw invalid(`taskIds is ${taskIds}: give ids, or leave it out for all failed tasks`);
         const path = `${pathOf('queues', queue)}/dead_letters/redrive`;
         return (await this.transport.call<{redriven: number}>('POST', path, {body: {taskIds}, repeatable: false})).redriven;
     }
@@ -374,6 +407,22 @@ export class Tasks<T = AnyTasks> {
     async route(taskId: string): Promise<Decision[]> {
         return (await this.transport.call<{decisions: Decision[]}>('GET', `${pathOf('tasks', taskId)}/route`)).decisions;
     }
+}
+
+/** Notes what has become of each task. Returns the first final refusal, or else the first one. */
+function noteAnswers(progress: Progress<string>, positions: number[], answers: Submitted[]): VectordError | undefined {
+    const refusals: VectordError[] = [];
+    for (const [at, {taskId, error, code, retryAfterMs, httpStatus, effect}] of answers.entries()) {
+        const i = positions[at] as number;
+        if (error === undefined) {
+            progress.store([i], [taskId]);
+            continue;
+        }
+
+        refusals.push(refusal(`tasks[${i}]: ${error}`, {status: httpStatus, code, retryAfterMs}));
+        if (effect !== 'none') progress.doubt([i]);
+    }
+    return refusals.find((one) => !(one instanceof Unavailable)) ?? refusals[0];
 }
 
 /** Returns the outcome of a task that has ended. */

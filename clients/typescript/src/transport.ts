@@ -1,5 +1,5 @@
 import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
-import {QueueFull, refusal, Unavailable, VectordError} from './errors.js';
+import {type Effect, invalid, QueueFull, refusal, setEffect, Unavailable, VectordError} from './errors.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
 import {Patience, Timeouts} from './silence.js';
 
@@ -13,6 +13,9 @@ const retryAfterMaxMs = 30_000;
 const pauseFirstMs = 50;
 const pauseMaxMs = 2_000;
 const idleConnectionsMax = 64; // that the client closes after a failure
+
+/** The codes with which Node and Bun fail to connect. Browsers and Deno have none. */
+const connectCodes = new Set(['ECONNREFUSED', 'ENOTFOUND', 'UND_ERR_CONNECT_TIMEOUT', 'ConnectionRefused']);
 
 /** Makes `fetch` close a connection after its request. Browsers ignore it. */
 const closing = {Connection: 'close'};
@@ -50,11 +53,15 @@ export interface SendOptions {
     retryForMs?: number;
     /** Fails if the answer is a few seconds late, which suits a caller that tries again itself. */
     impatient?: boolean;
+    /** The request changes nothing, although its method is not GET. */
+    reads?: boolean;
+    /** Is called after each attempt that has failed, and may have had an effect. */
+    onUnknown?: () => void;
     signal?: AbortSignal | undefined;
 }
 
-export interface CallOptions extends Omit<SendOptions, 'content'> {
-    /** Is sent as JSON with the names of the API. */
+export interface CallOptions extends SendOptions {
+    /** Is sent as JSON with the names of the API, unless there is a `content`. */
     body?: unknown;
 }
 
@@ -71,7 +78,7 @@ export interface Answer {
 export class Transport {
     readonly servers: string[];
     readonly headers: Record<string, string>;
-    private readonly retryForMs: number;
+    readonly retryForMs: number;
     private readonly fetch: typeof fetch;
     private readonly patience = new Patience();
     /** The index of the server that gets the next request. */
@@ -90,7 +97,7 @@ export class Transport {
         const list = url ?? environment('VECTORD_URL') ?? defaultUrl;
         this.servers = (typeof list === 'string' ? list.split(',') : list).map((one) => one.trim().replace(/\/+$/, ''));
         for (const server of this.servers) {
-            if (!/^https?:\/\/./.test(server)) throw new TypeError(`${JSON.stringify(server)} is no URL of a server, expected one like ${defaultUrl}`);
+            if (!/^https?:\/\/./.test(server)) throw invalid(`${JSON.stringify(server)} is no URL of a server, expected one like ${defaultUrl}`);
         }
         // The server is usually near, so compression would cost time. Browsers decide this
         // themselves.
@@ -109,7 +116,7 @@ export class Transport {
 
     /** Sends JSON, and returns the result in the answer. */
     async call<T>(method: string, path: string, {body, ...options}: CallOptions = {}): Promise<T> {
-        const content = body === undefined ? undefined : stringify(toServer(body));
+        const content = options.content ?? (body === undefined ? undefined : encodeBody(body));
         return fromServer(await this.exchange(method, path, {...options, content})) as T;
     }
 
@@ -119,7 +126,13 @@ export class Transport {
     async exchange<T>(method: string, path: string, options: SendOptions = {}): Promise<T> {
         const headers = options.content === undefined ? options.headers : {'Content-Type': 'application/json', ...options.headers};
         const {content} = await this.send(method, path, {...options, ...(headers && {headers})});
-        return (parse(new TextDecoder().decode(content)) as {result: T}).result;
+        try {
+            return (parse(new TextDecoder().decode(content)) as {result: T}).result;
+        } catch (error) {
+            if (!writes(method, options)) throw setEffect(error, 'none');
+            options.onUnknown?.();
+            throw setEffect(error, 'unknown');
+        }
     }
 
     /**
@@ -133,11 +146,19 @@ export class Transport {
         const size = options.content?.length ?? 0;
         const timeouts = new Timeouts(this.patience, {path, size, waitMs, retryForMs, servers, repeatable, impatient});
 
+        let effect: Effect = 'none'; // of all attempts
         for (let failures = 1; ; failures++) {
             const server = this.current;
+            signal?.throwIfAborted();
             try {
                 return await this.attempt(server, method, path, options, timeouts);
             } catch (error) {
+                const isSure = error instanceof VectordError && error.effect === 'none';
+                if (!isSure && writes(method, options)) {
+                    effect = 'unknown';
+                    options.onUnknown?.();
+                }
+                if (error instanceof VectordError) setEffect(error, effect); // anything else is the signal's reason
                 if (!(error instanceof Unavailable)) throw error;
 
                 // Even if this request is not sent again, the next one goes elsewhere.
@@ -155,7 +176,6 @@ export class Transport {
     }
 
     private async attempt(server: number, method: string, path: string, {signal, ...options}: SendOptions, timeouts: Timeouts): Promise<Answer> {
-        signal?.throwIfAborted();
         const controller = new AbortController();
         const abort = () => controller.abort(signal?.reason);
         signal?.addEventListener('abort', abort, {once: true});
@@ -217,7 +237,7 @@ export class Transport {
             if (response.ok && response.body) return response.body;
             throw errorOf(response, await response.text());
         } catch (error) {
-            throw error instanceof VectordError ? error : this.unreachable(server, error);
+            throw setEffect(error instanceof VectordError ? error : this.unreachable(server, error), 'none');
         }
     }
 
@@ -248,18 +268,26 @@ export class Transport {
         const {cause: inner} = cause as Error; // Node's fetch hides the reason there
         const reason = (inner as {code?: string} | undefined)?.code ?? (cause as Error).message;
         const hint = 'document' in globalThis ? '; if it runs, start it with --cors and the origin of this page' : '';
-        return new Unavailable(`${this.servers[server]} does not answer: ${reason}${hint}`, {cause});
+        return new Unavailable(`${this.servers[server]} does not answer: ${reason}${hint}`, {cause, effect: neverConnected(cause) ? 'none' : 'unknown'});
     }
 
     /** Returns how long to wait before the next attempt, or undefined if there must be none. */
     private pauseAfter(error: Unavailable, failures: number, repeatable: boolean): number | undefined {
         const cluster = this.servers.length > 1;
-        const withoutEffect = error.status === 429 || error.code === 'not_leader' || wasRefused(error.cause);
-        if (!withoutEffect && !repeatable) return undefined;
+        if (error.effect !== 'none' && !repeatable) return undefined;
         // Another server may answer at once. But all of them have the same queues.
         if (failures % this.servers.length !== 0 && !(error instanceof QueueFull)) return Math.random() * pauseFirstMs;
         if (error.retryAfterMs && (!cluster || error.status === 429)) return Math.min(error.retryAfterMs, retryAfterMaxMs);
         return backoff(Math.floor(failures / this.servers.length));
+    }
+}
+
+/** Returns a body as JSON with the names of the API. */
+export function encodeBody(body: unknown): string {
+    try {
+        return stringify(toServer(body));
+    } catch (error) {
+        throw setEffect(error, 'none');
     }
 }
 
@@ -272,7 +300,7 @@ export function backoff(failures: number): number {
 /** Joins the parts of a path, and escapes them. Refuses names that would lead to another path. */
 export function pathOf(...parts: string[]): string {
     for (const part of parts) {
-        if (!part || part === '.' || part === '..') throw new TypeError(`${JSON.stringify(part)} cannot be a name`);
+        if (!part || part === '.' || part === '..') throw invalid(`${JSON.stringify(part)} cannot be a name`);
     }
     return parts.map((part) => `/${encodeURIComponent(part)}`).join('');
 }
@@ -293,10 +321,13 @@ function environment(name: string): string | undefined {
 }
 
 /** Reports whether there was no connection, so that the server has seen nothing of the request. */
-function wasRefused(cause: unknown): boolean {
-    const {code, cause: inner} = (cause ?? {}) as {code?: string; cause?: {code?: string}};
-    return /REFUSED|NOTFOUND|CONNECT_TIMEOUT|ConnectionRefused/.test(inner?.code ?? code ?? '');
+function neverConnected(thrown: unknown): boolean {
+    const {cause = thrown} = (thrown ?? {}) as {cause?: unknown}; // Node's fetch hides the reason there
+    const {code = '', syscall} = (cause ?? {}) as {code?: string; syscall?: string};
+    return syscall === 'connect' || syscall === 'getaddrinfo' || connectCodes.has(code);
 }
+
+const writes = (method: string, {reads}: SendOptions): boolean => method !== 'GET' && !reads;
 
 /** Compares two positions. One in another log is always later, because that log is new. */
 function isLater(session: string, than = ''): boolean {
@@ -318,7 +349,7 @@ async function refuseRedirect(response: Response): Promise<void> {
 }
 
 function errorOf(response: Response, text: string): VectordError {
-    let status: {error?: string; code?: string; retry_after_ms?: number} = {};
+    let status: {error?: string; code?: string; retry_after_ms?: number; effect?: string} = {};
     try {
         status = (JSON.parse(text) as {status?: typeof status}).status ?? {};
     } catch {
@@ -327,9 +358,11 @@ function errorOf(response: Response, text: string): VectordError {
     const retryAfter = Number(response.headers.get('Retry-After')) * 1000;
     const isPage = text.trimStart().startsWith('<'); // the HTML of a proxy
     const plain = isPage ? '' : text.trim().slice(0, 1000);
+    const isSure = status.effect ? status.effect === 'none' : response.status < 500 && response.status !== 408; // a proxy names no effect
     return refusal(status.error ?? (plain || `${response.status} ${response.statusText}`), {
         status: response.status,
         code: status.code,
         retryAfterMs: status.retry_after_ms ?? (retryAfter || undefined),
+        effect: isSure ? 'none' : 'unknown',
     });
 }

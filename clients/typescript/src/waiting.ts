@@ -4,6 +4,7 @@
  */
 import {currentScope} from './context.js';
 import {type Duration, toMilliseconds} from './duration.js';
+import {setEffect} from './errors.js';
 import {Fail} from './outcomes.js';
 import {waitMaxMs} from './transport.js';
 
@@ -25,9 +26,9 @@ export function endOfWait(timeout: Duration | undefined): number {
 export const waitMsUntil = (end: number): number => Math.ceil(Math.min(waitMaxMs, Math.max(0, end - performance.now())));
 
 /** Returns the error for a wait that has ended before its tasks. */
-export const notEnded = (message: string): Error => (insideFunction() ? blockingWait() : new DOMException(message, 'TimeoutError'));
+export const notEnded = (message: string): Error => (insideFunction() ? blockingWait() : setEffect(new DOMException(message, 'TimeoutError'), 'none'));
 
 export function blockingWait(): Fail {
     const message = 'a function must not wait for a task through the client, because it holds its worker meanwhile: use task.call, or task.spawn and task.gather';
-    return new Fail(message, {code: 'blocking_wait'});
+    return setEffect(new Fail(message, {code: 'blocking_wait'}), 'none');
 }

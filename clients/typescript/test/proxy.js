@@ -16,6 +16,8 @@ export async function startProxy(t, url) {
     const proxy = {
         /** The status that all requests get, unless it is 0. */
         outage: 0,
+        /** After so many more requests, each takes effect, but its response breaks off. */
+        cutAfter: Infinity,
         /** The first lines of the requests that a fault has hit. */
         failed: [],
         /** Those of the other requests. */
@@ -30,19 +32,21 @@ export async function startProxy(t, url) {
         const server = connect(port, hostname);
         const isSilent = () => faults.get(client) === 0;
         faults.set(client, undefined);
+        let isCut = false;
 
         client.on('data', (data) => {
             const status = proxy.outage || faults.get(client);
             const [line] = data.toString('latin1').split('\r\n', 1);
             const begins = line.endsWith(' HTTP/1.1');
             if (begins) (status === undefined ? proxy.passed : proxy.failed).push(line);
+            if (begins && !line.includes('/livez')) isCut = --proxy.cutAfter < 0;
 
             if (!status) server.write(data);
             else if (begins) client.write(`HTTP/1.1 ${status} Away\r\nContent-Length: ${page.length}\r\n\r\n${page}`);
         });
         client.on('error', () => {}).on('close', () => server.destroy());
 
-        server.on('data', (data) => isSilent() || client.write(data));
+        server.on('data', (data) => (isCut ? client.end(data.subarray(0, -1)) : isSilent() || client.write(data)));
         server.on('error', () => {}).on('close', () => isSilent() || client.end());
     });
     await once(listener.listen(0, '127.0.0.1'), 'listening');

@@ -1,0 +1,88 @@
+/* Notes how far a call of several requests has come, so that it can go on after an error. */
+
+import {setEffect} from './errors.js';
+import type {SendOptions} from './transport.js';
+
+export interface StopOptions {
+    /**
+     * Ends the call. It then rejects with a new error that says how far it came, and that has the
+     * name of the signal's reason. Its `cause` is that reason.
+     */
+    signal?: AbortSignal | undefined;
+}
+
+/** The state of each item of a call, by its position. The call and all its resumptions share it. */
+export class Progress<Result> {
+    readonly stored = new Map<number, Result>();
+    /** An item stays unknown until it is stored, whatever refuses it later. */
+    private readonly doubted = new Set<number>();
+    private signal: AbortSignal | undefined;
+
+    constructor(
+        readonly items: unknown[],
+        private readonly idempotencyKey?: string,
+    ) {}
+
+    /** Returns the results of all items, which must be stored. */
+    results(): Result[] {
+        return this.items.map((_, i) => this.stored.get(i) as Result);
+    }
+
+    /** Returns the positions of the items that must still be sent. */
+    missing(positions: Iterable<number> = this.items.keys()): number[] {
+        return [...positions].filter((i) => !this.stored.has(i));
+    }
+
+    /** Notes the results of items. */
+    store(positions: readonly number[], results: readonly Result[]): void {
+        for (const [at, i] of positions.entries()) this.stored.set(i, results[at] as Result);
+    }
+
+    /** Notes that items may be stored. */
+    doubt(positions: readonly number[]): void {
+        for (const i of positions) this.doubted.add(i);
+    }
+
+    /** Returns the options of the request for some items. */
+    sending(positions: readonly number[]): Pick<SendOptions, 'signal' | 'onUnknown'> {
+        return {signal: this.signal, onUnknown: () => this.doubt(positions)};
+    }
+
+    /** Calls `goOn`, which sends the missing items. Its error gets the progress, and can call it again. */
+    async run<T>(goOn: (signal: AbortSignal | undefined) => Promise<T>, {signal}: StopOptions = {}): Promise<T> {
+        this.signal = signal;
+        try {
+            return await goOn(signal);
+        } catch (thrown) {
+            const error = signal?.aborted && thrown === signal.reason ? ownError(thrown) : thrown;
+            throw this.describe(error, (options) => this.run(goOn, options));
+        }
+    }
+
+    private describe(error: unknown, resume: (options?: StopOptions) => Promise<unknown>): unknown {
+        const unknown = new Map<number, unknown>();
+        const notStored = new Map<number, unknown>();
+        for (const i of this.missing()) (this.doubted.has(i) ? unknown : notStored).set(i, this.items[i]);
+
+        setEffect(error, this.stored.size + unknown.size > 0 ? 'unknown' : 'none');
+        const stored = new Map([...this.stored].sort(([a], [b]) => a - b));
+        Object.assign(error as object, {stored, idempotencyKey: this.idempotencyKey});
+
+        // These are not enumerable, so that a log of the error does not show the items.
+        for (const [name, value] of Object.entries({unknown, notStored, resume})) {
+            Object.defineProperty(error, name, {value, configurable: true});
+        }
+        return error;
+    }
+}
+
+/** Returns an error for one call, because all calls with a signal share its reason. */
+function ownError(reason: unknown): Error {
+    const {name, message} = reason instanceof Error ? reason : {name: 'AbortError', message: 'the call was aborted'};
+    return Object.assign(new Error(message, {cause: reason}), {name});
+}
+
+/** Divides positions into batches of a size. */
+export function* slices(positions: readonly number[], size: number): Generator<number[], void, undefined> {
+    for (let start = 0; start < positions.length; start += size) yield positions.slice(start, start + size);
+}
