@@ -21,7 +21,7 @@ both('documents', async (t, device) => {
         file(`${'lunch'.repeat(20)}.txt`, 'The canteen serves soup at noon.'),
     ]);
     await page.getByText('Stored 2 documents; 2 failed.').waitFor();
-    assert.match(await page.getByRole('alert').innerText(), /^logo\.png is neither a text.*old\.doc is in a format/s);
+    assert.match(await page.getByRole('alert').innerText(), /^logo\.png: .*is neither a text.*old\.doc is in a format/s);
     await check();
     await page.keyboard.press('Escape');
     const row = page.getByRole('row', {name: 'refunds.md'});
@@ -52,7 +52,7 @@ both('PDF and office files', async (t, device) => {
     await page.getByRole('button', {name: 'Upload documents'}).click();
     await upload(sample('kettles & ovens.pdf', 'folder/testdata/libreoffice.pdf'), sample('report.docx', 'convert/testdata/pandoc.docx'), file('scan.pdf', '%PDF-1.4'));
     await page.getByText('Stored 2 documents; 1 failed.').waitFor({timeout: 300_000}); // the first PDF compiles its reader
-    assert.match(await page.getByRole('alert').innerText(), /^scan\.pdf is damaged/);
+    assert.match(await page.getByRole('alert').innerText(), /^scan\.pdf: .*is damaged/);
 
     const other = sample('report.docx', 'convert/testdata/libreoffice.docx');
     await upload(other);

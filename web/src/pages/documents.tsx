@@ -166,8 +166,7 @@ function Upload({path, close, done}: {path: string; close: () => void; done: () 
             try {
                 await store(path, file, replaces);
             } catch (error) {
-                const {message} = error as Error;
-                failed.push(message.includes(file.name) ? message.replace(/^(Wrong input|Bad request): /, '') : `${file.name}: ${message}`);
+                failed.push(`${file.name}: ${(error as Error).message}`);
                 setFailures([...failed]);
             }
         }
