@@ -51,6 +51,7 @@ OPERATORRUNS  ?= 200
 SHARDRUNS     ?= 100
 CHECKROUNDS   ?= 12000
 RACEROUNDS    ?= 1000
+QDRANTROUNDS  ?= 60
 NETWORKFAULTS ?= 26
 SCHEDULES     ?= 1000000
 
@@ -128,7 +129,7 @@ test-race: ## Run the quick tests of the concurrent packages with the race detec
 	$(GO) run ./test/run -race
 
 .PHONY: test-full
-test-full: ## Run the slow tests, or one PART of them: race, long, bench, arm64, clients-js, clients-python, clients-mcp, clients-web
+test-full: ## Run the slow tests, or one PART of them: race, race-node, race-slow, long, bench, arm64, clients-js, clients-python, clients-mcp, clients-web
 ifneq ($(filter long,$(or $(PART),long)),)
 	$(MAKE) data-multilingual || echo "The multilingual model could not be downloaded. Its tests will be skipped."
 endif
@@ -143,7 +144,7 @@ endif
 
 .PHONY: test-research
 test-research: ## Do 200 runs of examples/research on three nodes, and kill workers and the leader meanwhile
-	TEST_LONG=1 PYTEST_ADDOPTS='-rP --show-capture=stdout' tools/test-clients python clients/python/tests/test_research.py test_runs_survive_kills
+	TEST_LONG=1 RESEARCH_RUNS=200 PYTEST_ADDOPTS='-rP --show-capture=stdout' tools/test-clients python clients/python/tests/test_research.py test_runs_survive_kills
 
 .PHONY: cover
 cover: ## Run the quick Go tests of PKG, and fail if they cover less than COVERMIN percent of the statements
@@ -163,7 +164,7 @@ recording: build ## Record examples/dinner.py for README.md; needs vhs, ttyd, ff
 	@tools/recording
 
 .PHONY: chaos
-chaos: chaos-amnesia chaos-operator chaos-shards chaos-check chaos-settings chaos-network ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
+chaos: chaos-amnesia chaos-operator chaos-shards chaos-check chaos-settings chaos-qdrant test-research chaos-network ## Kill servers and CHAOSAGENTS agents at random while they work on CHAOSTASKS tasks, and make CLUSTERROUNDS faults of each kind at a cluster, and count what was lost
 	TEST_LONG=1 CHAOS_TASKS=$(CHAOSTASKS) CHAOS_AGENTS=$(CHAOSAGENTS) CHAOS_KILLS=$(CHAOSKILLS) $(GO) test -count=1 -v -timeout 4h -run TestLongTasksSurviveChaos ./test/crash
 	TEST_LONG=1 CLUSTER_ROUNDS=$(CLUSTERROUNDS) CLUSTER_FILL=$(CLUSTERFILL) CLUSTER_SHARDS=$(CLUSTERSHARDS) CHAOS_TASKS=$(CHAOSTASKS) CHAOS_KILLS=$(CLUSTERROUNDS) $(GO) test -count=1 -v -timeout 8h -run TestLongCluster ./test/crash
 
@@ -187,6 +188,10 @@ chaos-check: ## Damage a file of a data directory CHECKROUNDS times, and count w
 .PHONY: chaos-settings
 chaos-settings: ## Race each pair of calls that change settings RACEROUNDS times
 	TEST_LONG=1 RACE_ROUNDS=$(RACEROUNDS) $(GO) test -count=1 -timeout 8h -run TestLongSettingsRace ./test/system
+
+.PHONY: chaos-qdrant
+chaos-qdrant: ## Compare the answers to QDRANTROUNDS rounds of random requests with those of Qdrant's engine
+	TEST_LONG=1 DIFFERENTIAL_ROUNDS=$(QDRANTROUNDS) tools/test-clients python test/clients/python/test_differential.py
 
 .PHONY: chaos-network
 chaos-network: ## Break the networks of three clusters NETWORKFAULTS times each, under workers of all languages; needs root, iproute2 and nftables

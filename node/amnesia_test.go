@@ -713,7 +713,7 @@ func TestLongAmnesia(t *testing.T) {
 
 // chaosRuns returns the number of clusters for a long test. make chaos asks for many more.
 func chaosRuns(t *testing.T) int {
-	runs, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_RUNS"), "6"))
+	runs, err := strconv.Atoi(cmp.Or(os.Getenv("CHAOS_RUNS"), "3"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -46,6 +46,7 @@ type goPackage struct {
 	imports     []string
 	testImports []string
 	hasTests    bool
+	locks       bool // it imports sync or sync/atomic
 }
 
 // testsUse reports whether the package, or one that its tests import, is in a set.
@@ -207,6 +208,7 @@ func listPackages(ctx context.Context) (packages []goPackage, err error) {
 			dir:         folderOf(p.ImportPath),
 			imports:     foldersOf(p.Imports),
 			testImports: foldersOf(slices.Concat(p.TestImports, p.XTestImports)),
+			locks:       slices.Contains(p.Imports, "sync") || slices.Contains(p.Imports, "sync/atomic"),
 			hasTests:    len(p.TestGoFiles)+len(p.XTestGoFiles) > 0,
 		})
 	}

@@ -1,9 +1,6 @@
 package main
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // This file says which tests each command runs. Lanes run in parallel, and the parts of a lane run
 // one after the other.
@@ -42,45 +39,36 @@ func quickLanes(s selection) [][]part {
 	return [][]part{goLane, clientLane}
 }
 
-// raceLanes returns the lane for the packages whose goroutines share the data of a server. The
-// tests of whole nodes take too long with the race detector, so only fullLanes has them.
+// raceLanes returns the lane for corePackages with the race detector.
 func raceLanes() [][]part {
-	packages := []string{
-		"replication", "replication/raftgroup", "replication/logstore", "replication/transport",
-		"engine", "engine/internal/vectorindex", "storage", "memory",
-		"scheduler", "scheduler/internal/outbox", "scheduler/cron", "scheduler/webhook",
-		"internal/auth", "internal/admission", "internal/quota", "internal/service",
-		"node/internal/cluster", "server", "server/tcp", "worker", "test/system",
-	}
-	return [][]part{{races(packages, slices.Concat(sequentialTests, slowRaces))}}
+	return [][]part{{races("race", corePackages, "-skip", skipping(sequentialTests, slowRaces))}}
 }
 
-// fullLanes returns the lanes for the slow tests. packages lists the packages with quick tests.
+// fullLanes returns the lanes for the slow tests. They repeat nothing of quickLanes or raceLanes.
+// packages lists the packages with quick tests, and raced those for the part "race".
 //
-// The first lane computes all the time, and the second waits for servers more and more. Together
-// they take about three hours on two cores. More rounds of the same test belong in `make chaos`,
-// `make soak` or `make fuzz`.
-func fullLanes(packages []string) [][]part {
-	// The race detector sees nothing of the servers that these tests start as processes.
-	inProcess := slices.DeleteFunc(slices.Clone(packages), func(dir string) bool { return dir == "test/crash" })
-
+// Together they may use two hours of processor time. More rounds of the same test belong in `make
+// chaos`, `make soak` or `make fuzz`.
+func fullLanes(packages, raced []string) [][]part {
 	kernels := []string{"index", "index/quant", "internal/simd", "models/embedding/bert"}
 	arm64 := part{name: "arm64", command: append([]string{"tools/test-arm64", "-json"}, patterns(kernels)...), read: readGo}
 
 	return [][]part{
 		{
-			// Some clusters of "slowest" run in real time. With the race detector, they lose their leaders
-			// if they share a process and a busy machine with another test.
-			races(append(inProcess, benchFolder+"/..."), sequentialTests, "-parallel=1"),
-			goTests("bench", []string{benchFolder + "/..."}).with(long),
-			arm64,
+			// Some clusters run in real time. With the race detector, they lose their leaders if they share
+			// a process and a busy machine with another test.
+			races("race-node", []string{slowest}, "-run", anyOf(nodeRaces), "-parallel=1"),
+			races("race-slow", corePackages, "-run", anyOf(slowRaces)),
+			races("race", raced, "-skip", skipping(sequentialTests), "-parallel=1"),
+			clients("python").with(long),
 		},
 		{
 			goTests("long", packages, "-run", longTests).with(long, "CRASH_ROUNDS=10"),
-			clients("python").with(long),
 			clients("js").with(long),
 			clients("mcp").with(long),
 			clients("web").with(long),
+			goTests("bench", []string{benchFolder + "/..."}).with(long),
+			arm64,
 		},
 	}
 }
@@ -94,45 +82,17 @@ func integrationLanes(packages []string) [][]part {
 	}
 }
 
-// sequentialTests are patterns for the tests that the part "race" skips. The race detector would
-// make them ten times as slow, and find little. They mostly compute in a single goroutine. Two of
-// them measure allocations, which the detector makes larger. With the detector, Pebble records a
-// stack for each read from a table, so measuring a recall takes minutes.
-var sequentialTests = []string{
-	"TestRecall", "TestGroupsAreFull", "TestDerivedFiles", "TestStartLoadsTheGraph", "TestPowerCuts",
-	"TestTasksSurvivePowerCuts", "TestFilteredRecall", "TestEqualSets", "TestSampleIsFair", "TestProductCodes",
-	"TestLargeLimits", "TestChurn", "TestProductRanking", "TestBenchFiles", "TestBenchScale$", "TestZoo",
-	"TestTextsAndPDFs$", "TestStaleEfAfterAStart$", "TestYellowUntilMeasured$", "TestPagingChangesNoGraph$",
-	"TestTokensOpenNothingElse$", "TestFailedCheckpointGivesItsSpaceBack$", "TestAPIPage$", "TestGreenAtStart$",
-	"TestSearchSwitches$", "TestProgramOfAnotherModule$", "TestDirectReads$", "TestJSONCoversTheHeap",
-	"TestDecodedBytesCoverTheHeap", "TestSchedules$", "TestMistakes$", "TestSilentReplica$", "TestRules$",
-	"TestAgainstServers$", "TestCluster$", "TestTenantsAreSeparate$", "TestCheckFindsDamage$",
-	"TestImportWaitsForTheIndex$", "TestUsage$", "TestFilterRefuses$", "TestANN", "TestPlot",
-	"TestRequestsDoNotGrow$",
-}
-
-// slowRaces are patterns for the tests that compute for a quarter of a minute or more with the race
-// detector. Only fullLanes runs them with it.
-var slowRaces = []string{
-	"TestPowerCut$", "TestSalvageDamagedTables$", "TestReclaimInSteps$", "TestReclaimOnlyAfterShrinking$",
-	"TestMeasurementIsOvertaken$", "TestLoadOvertakesRoutine$", "TestGreenWithoutIndexing$", "TestMergedPayloads$",
-	"TestMemoriesLikeModel$", "TestMemoryRankingIsExact$", "TestIndexKeepsEveryVector$",
-	"TestCodesSuitAllWaitingVectors$",
-}
-
 // goTests returns a part that runs the Go tests of packages. It does not vet them, because `make
-// check` does. On a slow machine with all lanes busy, the package "slowest" needs most of an hour.
-// The compiler and the linker save a fifth of their time by collecting garbage less often.
+// check` does. The compiler and the linker save a fifth of their time by collecting garbage less
+// often.
 func goTests(name string, packages []string, flags ...string) part {
 	command := []string{"go", "test", "-json", "-vet=off", "-timeout=2h", "-toolexec=env GOGC=400"}
 	return part{name: name, command: slices.Concat(command, flags, patterns(packages)), read: readGo}
 }
 
-// races returns the part that runs the quick tests of packages with the race detector, except for
-// the tests whose names begin with one of the patterns in skipped.
-func races(packages, skipped []string, flags ...string) part {
-	skip := slowTests + "|^(" + strings.Join(skipped, "|") + ")"
-	p := goTests("race", packages, append([]string{"-race", "-skip", skip}, flags...)...)
+// races returns a part that runs Go tests with the race detector.
+func races(name string, packages []string, flags ...string) part {
+	p := goTests(name, packages, append([]string{"-race"}, flags...)...)
 	p.needs = "gcc"
 	return p.with("CGO_ENABLED=1")
 }

@@ -122,7 +122,7 @@ func plan(ctx context.Context, o options) (lanes [][]part, leftOut []string, err
 	case o.race:
 		return raceLanes(), nil, nil
 	case o.full:
-		return fullLanes(all.packages), nil, nil
+		return fullLanes(all.packages, otherRacePackages(packages)), nil, nil
 	case o.integrations:
 		return integrationLanes(all.packages), nil, nil
 	case o.since == "":

@@ -1,7 +1,7 @@
 """Runs examples/research: as its README says, and on a cluster whose workers and leader are killed.
 
-Both tests are long. The second does 200 runs with TEST_LONG=1, and 10 if you run it by name without
-that. RESEARCH_SEED repeats the random choices of an earlier test; the timing still differs.
+Both tests are long. RESEARCH_RUNS sets the runs of the second, and RESEARCH_SEED repeats the random
+choices of an earlier test; the timing still differs.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from conftest import GIVE_UP_SECONDS, ROOT, eventually, needs_model
 import vectord
 
 EXAMPLE = ROOT / "examples" / "research"
-LONG = bool(os.environ.get("TEST_LONG"))
-RUNS, USERS, LEADER_KILLS = (200, 16, 3) if LONG else (10, 5, 1)
+RUNS = int(os.environ.get("RESEARCH_RUNS", 30))
+USERS, LEADER_KILLS = 16, 1 + RUNS // 100
 WORKERS = 3
 CALLS_PER_KILL = 25  # of the model, on average
 RUNS_PER_CUT_ANSWER = 10  # so that some kills are sure to hit a stream

@@ -21,7 +21,7 @@ from differential.generate import Generator
 from server import Server
 
 SEED = int(os.environ.get("DIFFERENTIAL_SEED", 0))
-ROUNDS = int(os.environ.get("DIFFERENTIAL_ROUNDS", 60))
+ROUNDS = int(os.environ.get("DIFFERENTIAL_ROUNDS", 20))
 REQUESTS = 150
 AGREED_SHARE_MIN = 0.5  # below it, the differences or the ties hide too much
 PAGE = pathlib.Path(__file__).resolve().parents[3] / "docs" / "reference" / "qdrant-differences.md"
