@@ -24,6 +24,8 @@ import (
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	began := time.Now()
 	ctx = query.WithoutTenants(ctx)
+	ctx, done := innerIfComposed(ctx)
+	defer done()
 	hits, err := retry(ctx, co.fanout, func() ([]backend.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
 	co.searched(api.SearchedMemories, began, err, func() api.SlowSearch {
 		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
@@ -43,6 +45,8 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 
 // ListMemories returns a page of the matching memories, the newest first.
 func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error) {
+	ctx, done := innerIfComposed(ctx)
+	defer done()
 	page, err := retry(ctx, co.fanout, func() (backend.MemoryPage, error) { return co.memories.List(ctx, name, l) })
 	if len(page.Memories) > 0 || errors.Is(err, memories.ErrNoTimeIndex) {
 		co.indexMemoriesSoon(name)
@@ -211,4 +215,12 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 	}
 	w.SetPoints(ops[0].Points)
 	return nil
+}
+
+// innerIfComposed is reqctx.InnerRead if the server has composed a read, and does nothing otherwise.
+func innerIfComposed(ctx context.Context) (_ context.Context, done func()) {
+	if reqctx.Composed(ctx) {
+		return reqctx.InnerRead(ctx)
+	}
+	return ctx, func() {}
 }

@@ -225,7 +225,7 @@ func embedTexts(ctx context.Context, r *query.Reader, col *catalog.Collection, o
 		return api.Errorf(api.KindTooLarge,
 			"the vectors of the texts would take %d bytes, at most %d are accepted: send fewer texts at a time", bytes, embeddedBytesMax)
 	}
-	if err := reqctx.ReserveWork(ctx, bytes); err != nil {
+	if err := reqctx.AwaitMemory(ctx, bytes); err != nil {
 		return err
 	}
 	return batch.Embed(ctx)

@@ -116,7 +116,6 @@ func (b *requestBody) readUpTo(limit int) ([]byte, error) {
 		return nil, api.Errorf(api.KindUnsupported,
 			"Content-Encoding %s is not offered by this server, only gzip, zstd and deflate", api.Excerpt(encoding))
 	}
-	b.reserved.grows = compressed || h.ContentLength() == chunkedBody
 	if encoding == "zstd" {
 		if err := b.reserved.takeBody(zstdWindowBytes); err != nil {
 			return nil, err

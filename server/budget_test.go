@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"net/http"
 	"strings"
 	"testing"
@@ -44,8 +45,8 @@ func TestAnswersAboutTasksAndStatesAreBounded(t *testing.T) {
 	check(2*size, "GET", "/tasks/"+done+"/result", "", 429, "")
 	check(3*size, "GET", "/tasks/"+done+"/result", "", 200, value)
 	submission := `{"payload":"` + value + `"}`
-	check(2*size, "POST", "/queues/q/tasks", submission, 429, "")
-	check(4*size, "POST", "/queues/q/tasks", submission, 200, "")
+	check(size, "POST", "/queues/q/tasks", submission, 429, "")
+	check(2*size, "POST", "/queues/q/tasks", submission, 200, "")
 }
 
 // TestChangesAreNotRefusedAfterwards checks the routes whose responses may carry leases.
@@ -70,8 +71,13 @@ func TestDecodedBodiesAreBounded(t *testing.T) {
 	f(20_000, 413, "when decoded, at most 2097152 are accepted")
 	f(10_000, 200, "count")
 	h.srv.options.Memory.Overdraw(quota.Owner, budget/2)
-	f(10_000, 429, "would exceed")
+	f(10_000, 200, "count") // beside the budget
+
+	other := h.srv.options.Memory.Hold(quota.Owner, false)
+	testutil.Must(t, errors.Join(other.TryTake(1), other.Take(t.Context(), budget)))
+	f(10_000, 429, "another such request is running")
 	f(1000, 200, "count")
+	other.Release()
 	h.srv.options.Memory.Return(quota.Owner, budget/2)
 	testutil.Eventually(t, "the memory to be given back", func() bool { return h.srv.options.Memory.Used() == 0 })
 }

@@ -113,6 +113,5 @@ func TestChunkedBodiesDoNotBlockEachOther(t *testing.T) {
 	for _, c := range clients {
 		h.expectOK(c)
 	}
-	testutil.Eventually(t, "the memory to be returned",
-		func() bool { return memory.Used() == budget && !h.srv.limiter.overdrawn.Load() })
+	testutil.Eventually(t, "the memory to be returned", func() bool { return memory.Used() == budget })
 }

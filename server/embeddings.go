@@ -153,14 +153,10 @@ func reserveVectors(ctx context.Context, r *request, e *rest.Embeddings, dim int
 
 	// A batch holds its memory for minutes, so it must leave some for the writes of its vectors.
 	spare := min(spareFactor*needed, memory.Bytes()/spareShare)
-	return admission.Await(ctx, func() error {
-		release, err := r.reserved.takeForStream(spare)
-		if err != nil {
-			return err
-		}
-		defer release()
-		return r.reserved.takeResponse(needed)
-	})
+	if err := r.reserved.memory.Repeat(ctx, func() error { return r.reserved.takeResponse(needed + spare) }); err != nil {
+		return err
+	}
+	return r.reserved.takeResponse(-spare)
 }
 
 // enter decides where the texts of a request wait, and returns the context for the model. The

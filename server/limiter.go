@@ -10,7 +10,6 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
-	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
 )
@@ -38,12 +37,9 @@ type limiter struct {
 	memory   *quota.Memory // of bodies and responses
 	byKey    bool          // clients have keys; otherwise only their addresses tell them apart
 
-	calls   atomic.Int64                                  // requests being served, except those of open routes
-	writes  atomic.Int64                                  // the write requests among those in calls
-	written atomic.Int64                                  // bytes of the bodies of write requests
-	shares  struct{ calls, writes, written *quota.Limit } // of the counters above
-
-	overdrawn atomic.Bool // by a request; see reservation.takeGrowing
+	calls  atomic.Int64                         // requests being served, except those of open routes
+	writes atomic.Int64                         // the write requests among those in calls
+	shares struct{ calls, writes *quota.Limit } // of the counters above
 
 	waiting atomic.Int64   // requests that wait, including those that other nodes forwarded
 	waiters *quota.Waiters // those that occupy a connection
@@ -64,7 +60,6 @@ func newLimiter(o *Options) *limiter {
 	}
 	l.shares.calls = quota.New(o.MaxConcurrentCalls, "requests at the same time")
 	l.shares.writes = quota.New(shareOfWrites(o.MaxConcurrentCalls), "writes at the same time")
-	l.shares.written = quota.New(shareOfWrites(o.Memory.Bytes()), "bytes of writes in memory")
 	return l
 }
 
@@ -110,29 +105,16 @@ type reservation struct {
 	direct  bool   // it also counts in limiter.waiters
 	client  uint64 // its key in limiter.waiters
 
-	body       int          // bytes for the body
-	decoded    int          // the part of body that is for its decoded form
-	written    int          // the part of body that counts in limiter.written
-	writeShare int          // the part of body that counts in the principal's share of that
-	grows      bool         // the length of the body is unknown
-	overdraws  bool         // the request has set limiter.overdrawn
-	response   atomic.Int64 // bytes for the response
-	wanted     atomic.Int64 // bytes that the response would have had when it was last refused
-	splits     bool         // takeRecord fails with errSplit if the records exceed wholeBytes
+	memory  *quota.Hold // set by takeShare; any goroutine may use it
+	decoded int         // the part of it that is for the decoded form of the body
+	splits  bool        // takeRecord fails with errSplit if the records exceed wholeBytes
 }
 
 // Release returns everything that the request has taken.
 func (r *reservation) Release() {
 	r.leave()
-	l := r.limiter
-	l.memory.Return(r.principal, r.body+int(r.response.Swap(0)))
-	l.written.Add(int64(-r.written))
-	l.shares.written.Return(r.principal, r.writeShare)
-	r.body, r.decoded, r.written, r.writeShare = 0, 0, 0, 0
-
-	if r.overdraws {
-		r.overdraws = false
-		l.overdrawn.Store(false)
+	if r.memory != nil {
+		r.memory.Release()
 	}
 }
 
@@ -167,7 +149,12 @@ func (r *reservation) count(n int64) (calls, writes int64) {
 
 // takeShare counts the request in the share of p. It must be called before any memory is taken.
 func (r *reservation) takeShare(p quota.Principal) error {
-	r.principal = p
+	r.principal, r.memory = p, r.limiter.memory.Hold(p, r.writes)
+	return r.share()
+}
+
+func (r *reservation) share() error {
+	p := r.principal
 	if r.exempt {
 		return nil
 	}
@@ -214,7 +201,7 @@ func (r *reservation) resume() error {
 	if err := r.enter(); err != nil {
 		return err
 	}
-	return r.takeShare(r.principal)
+	return r.share()
 }
 
 // leave returns the permit to be served or to wait. The memory stays reserved.
@@ -240,72 +227,10 @@ func (r *reservation) leave() {
 
 // takeBody takes n bytes for the body. It waits until other requests have returned enough.
 func (r *reservation) takeBody(n int) error {
-	switch {
-	case r.exempt:
-		return r.tryBody(n)
-	case r.grows && r.body > 0:
-		return admission.Await(r.ctx, func() error { return r.takeGrowing(n) })
-	}
-	return quota.Await(r.ctx, r.body, func() error { return r.tryBody(n) })
-}
-
-// takeGrowing takes n more bytes for a body of unknown length, or nothing. Such bodies can fill the
-// budget when none of them is complete. So one at a time may overdraw it.
-func (r *reservation) takeGrowing(n int) error {
-	l := r.limiter
-	err := r.tryBody(n)
-	if err == nil || r.body+n > l.memory.RequestBytesMax() {
-		return err
-	}
-
-	r.overdraws = r.overdraws || l.overdrawn.CompareAndSwap(false, true)
-	if !r.overdraws {
-		return err
-	}
-	l.memory.Overdraw(r.principal, n)
-	r.body += n
-	return nil
-}
-
-// tryBody takes n bytes for the body, or nothing.
-func (r *reservation) tryBody(n int) (err error) {
-	m := r.limiter.memory
 	if r.exempt {
-		err = m.TakeFromShare(r.principal, n)
-	} else {
-		err = m.Grow(r.principal, r.body, n)
+		return r.memory.TakeFromShare(n)
 	}
-	if err != nil {
-		return err
-	}
-
-	if r.writes {
-		if err := r.takeWritten(n); err != nil {
-			m.Return(r.principal, n)
-			return err
-		}
-	}
-	r.body += n
-	return nil
-}
-
-// takeWritten counts n bytes of the body in the memory for writes, or nothing. The largest state
-// exceeds a share of this memory. Such a body fills the share instead of being refused.
-func (r *reservation) takeWritten(n int) error {
-	l := r.limiter
-	own := min(n, l.shares.written.Each()-r.writeShare)
-	if err := l.shares.written.Take(r.principal, own); err != nil {
-		return err
-	}
-	if most := shareOfWrites(l.memory.Bytes()); l.written.Add(int64(n)) > int64(most) {
-		l.written.Add(int64(-n))
-		l.shares.written.Return(r.principal, own)
-		return api.Errorf(api.KindOverloaded, "the bodies of writes in memory exceed %d bytes", most)
-	}
-
-	r.writeShare += own
-	r.written += n
-	return nil
+	return r.memory.Take(r.ctx, n)
 }
 
 // takeDecoded takes memory for the decoded form of the body, as far as earlier calls have not taken
@@ -315,8 +240,11 @@ func (r *reservation) takeDecoded(bodyBytes, decodedBytes int) error {
 		if n -= r.decoded; n <= 0 {
 			return nil
 		}
+		if err := r.takeBody(n); err != nil {
+			return err
+		}
 		r.decoded += n
-		return r.takeBody(n)
+		return nil
 	})
 }
 
@@ -329,47 +257,44 @@ const responseFactor = 5
 // from several goroutines.
 func (r *reservation) takeRecord(bytes int) error {
 	bytes *= responseFactor
-	if r.splits && r.response.Load()+int64(bytes) > responseFactor*wholeBytes {
+	if r.splits && r.memory.Response()+bytes > responseFactor*wholeBytes {
 		return errSplit
 	}
 	return r.takeResponse(bytes)
 }
 
 // takeResponse takes bytes for the response. Any goroutine may call it.
-func (r *reservation) takeResponse(bytes int) error {
-	if err := r.grow(bytes); err != nil {
-		return err
+func (r *reservation) takeResponse(bytes int) error { return withAdvice(r.memory.TakeResponse(bytes)) }
+
+// withAdvice adds to the refusal of a response what the client can do.
+func withAdvice(err error) error {
+	switch api.KindOf(err) {
+	case api.KindOverloaded:
+		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
+	case api.KindTooLarge:
+		return fmt.Errorf("%w: request less, such as no vectors and payloads", err)
 	}
-	r.response.Add(int64(bytes))
-	return nil
+	return err
 }
 
 // takeForStream takes bytes for a response that is sent after Release. The caller returns them with
 // the function release.
 func (r *reservation) takeForStream(bytes int) (release func(), err error) {
-	if err := r.grow(bytes); err != nil {
+	if err := r.takeResponse(bytes); err != nil {
 		return nil, err
 	}
-	return func() { r.limiter.memory.Return(r.principal, bytes) }, nil
-}
-
-func (r *reservation) grow(bytes int) error {
-	if err := r.limiter.memory.Grow(r.principal, r.body+int(r.response.Load()), bytes); err != nil {
-		r.wanted.Store(r.response.Load() + int64(bytes))
-		return fmt.Errorf("%w: try again, or request less, such as no vectors and payloads", err)
-	}
-	return nil
-}
-
-// returnResponse returns the memory of a response that the request has discarded.
-func (r *reservation) returnResponse() {
-	r.limiter.memory.Return(r.principal, int(r.response.Swap(0)))
+	m := r.limiter.memory
+	m.Overdraw(r.principal, bytes) // in place of the request's bytes
+	return func() { m.Return(r.principal, bytes) }, r.takeResponse(-bytes)
 }
 
 // cover makes sure that at least so many bytes are reserved for the response. Small responses need
 // no reservation; see hold.
 func (r *reservation) cover(bytes int) error {
-	if missing := bytes - int(r.response.Load()); bytes > keptResponseBytes && missing > 0 {
+	if bytes <= keptResponseBytes {
+		return nil
+	}
+	if missing := bytes - r.memory.Response(); missing > 0 {
 		return r.takeResponse(missing)
 	}
 	return nil
@@ -382,8 +307,7 @@ func (r *reservation) takeForwarded(bytes int, refusable bool) error {
 	if refusable {
 		return r.takeResponse(bytes)
 	}
-	r.limiter.memory.Overdraw(r.principal, bytes)
-	r.response.Add(int64(bytes))
+	r.memory.OverdrawResponse(bytes)
 	return nil
 }
 

@@ -23,8 +23,8 @@ func TestReleaseReturnsWhatWasTaken(t *testing.T) {
 		{"enter", (*reservation).enter, false},
 		{"share", func(r *reservation) error { return r.takeShare(principal) }, false},
 		{"body", func(r *reservation) error { return r.takeBody(1000) }, false},
-		{"large body", func(r *reservation) error { return r.takeBody(budget / 8 * 5) }, false},
-		{"too large a body", func(r *reservation) error { return r.takeBody(budget) }, true},
+		{"large body", func(r *reservation) error { return r.takeBody(budget / 2) }, false},
+		{"beside the budget", func(r *reservation) error { return r.takeBody(budget) }, false},
 		{"wait", func(r *reservation) error { return r.wait(&ctx) }, false},
 		{"wait again", func(r *reservation) error { return r.wait(&ctx) }, false},
 		{"resume", (*reservation).resume, false},
@@ -47,11 +47,11 @@ func TestReleaseReturnsWhatWasTaken(t *testing.T) {
 			}
 		}
 		r.Release()
-		used := [...]int64{l.calls.Load(), l.writes.Load(), l.written.Load(), l.waiting.Load(), int64(l.memory.Used())}
+		used := [...]int64{l.calls.Load(), l.writes.Load(), l.waiting.Load(), int64(l.memory.Used())}
 		if used != [len(used)]int64{} {
 			t.Errorf("after %s, the counters are %v", steps[last].name, used)
 		}
-		for _, share := range []*quota.Limit{l.shares.calls, l.shares.writes, l.shares.written} {
+		for _, share := range []*quota.Limit{l.shares.calls, l.shares.writes} {
 			if err := share.Take(principal, share.Each()); err != nil {
 				t.Errorf("after %s: %v", steps[last].name, err)
 			}

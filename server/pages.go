@@ -305,7 +305,7 @@ func perhapsSplit(r *request, selected *api.Selection, find func() error) (split
 	if !errors.Is(err, errSplit) {
 		return false, err
 	}
-	r.reserved.returnResponse()
+	r.reserved.memory.DiscardResponse()
 	*selected = api.Selection{}
 	return true, find()
 }

@@ -149,16 +149,12 @@ func (s *Server) runHandler(r *request) error {
 		return r.respond()
 	}
 	ctx := r.ctx
-	return s.options.Memory.Repeat(ctx, r.reserved.principal, func() (wanted int, err error) {
-		err = r.respond()
-		wanted = int(r.reserved.wanted.Swap(0))
-		if wanted == 0 || api.KindOf(err) != api.KindOverloaded {
-			return 0, err
+	return r.reserved.memory.Repeat(ctx, func() error {
+		err := r.respond()
+		if api.KindOf(err) == api.KindOverloaded {
+			r.ctx, r.out = ctx, append([]byte(nil), resultPrefix...) // the buffer no longer counts
 		}
-
-		r.reserved.returnResponse()
-		r.ctx, r.out = ctx, append([]byte(nil), resultPrefix...) // the buffer no longer counts
-		return wanted, err
+		return err
 	})
 }
 

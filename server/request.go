@@ -85,7 +85,7 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 		ctx, r.entries = reqctx.CollectEntries(ctx)
 	}
 	ctx, r.effects = effect.Track(ctx)
-	r.ctx = reqctx.WithResponseBudget(ctx, r.reserved.takeRecord)
+	r.ctx = reqctx.WithResponseBudget(reqctx.WithWorkBudget(ctx, r.reserved.memory), r.reserved.takeRecord)
 	r.out = append(r.out, resultPrefix...)
 }
 
@@ -111,13 +111,6 @@ const taskCopies = 3
 func (r *request) readToDecode() ([]byte, error) {
 	if r.scheduler == nil || r.route.needs != permissionWrite {
 		return r.body.readToDecode(wire.DecodedBytes)
-	}
-	// Reserve before reading. Otherwise bodies that are still arriving could fill the budget, and each
-	// would be refused at its end for lack of room for its copies.
-	if n := r.http.Request.Header.ContentLength(); n >= largeBodyBytes {
-		if err := r.reserved.takeDecoded(n, (1+taskCopies)*n); err != nil {
-			return nil, err
-		}
 	}
 	return r.body.readToDecode(func(body []byte) int { return wire.DecodedBytes(body) + taskCopies*len(body) })
 }

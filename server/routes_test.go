@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/flags/flagstest"
 	"github.com/vectord/vectord/internal/auth"
+	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/test/oracle"
 )
@@ -29,6 +30,7 @@ func callAlone(t *testing.T, g group, method, path, body string) string {
 		mux.Handle(rt.method, rt.path, func(ctx *fasthttp.RequestCtx) {
 			r := newRequest(t.Context(), &rt, ctx, newLimiter(&o), o.bodyLimits())
 			defer r.release()
+			_ = r.reserved.takeShare(quota.Owner) // the owner has no limit
 			r.begin(o.RequestTimeout, false)
 			defer r.end()
 			err := anybody.admit(r)

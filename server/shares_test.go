@@ -76,7 +76,7 @@ func TestSharesOfRequests(t *testing.T) {
 		}
 		testutil.Eventually(t, "the shares to be returned", func() bool {
 			principal, s := h.principal(key), h.srv.limiter.shares
-			for _, l := range []*quota.Limit{s.calls, s.writes, s.written} {
+			for _, l := range []*quota.Limit{s.calls, s.writes} {
 				if l.Take(principal, l.Each()) != nil {
 					return false
 				}

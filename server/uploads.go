@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/importer/upload"
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 )
 
@@ -81,6 +82,9 @@ func (a *documentsAPI) documentOf(r *request, f api.DocumentFile) (api.NewDocume
 	}
 
 	r.renewTimeout()
+	if err := reqctx.AwaitMemory(r.ctx, upload.TextBytes(f)); err != nil {
+		return api.NewDocument{}, err
+	}
 	ctx, leave, err := r.body.limits.gate.Enter(r.ctx, admission.Upload)
 	if err != nil {
 		return api.NewDocument{}, err
@@ -127,11 +131,17 @@ func (r *request) renewTimeout() {
 
 // replaceByText turns the upload of a file into a request that stores its document.
 func replaceByText(r *request, d api.NewDocument) error {
+	// The text takes the place of the file. While it is encoded, its buffer is copied.
+	r.body.buffer = nil
+	resize := func(bytes int) error { return reqctx.AwaitMemory(r.ctx, bytes-r.reserved.memory.Own()) }
+	if err := resize(d.Bytes() + 2*encodedBytes(&d)); err != nil {
+		return err
+	}
 	body, err := rest.Marshal(rest.Documents{Documents: []api.NewDocument{d}})
 	if err != nil {
 		return err
 	}
-	if err := r.reserved.takeBody(len(body)); err != nil {
+	if err := resize(cap(body)); err != nil {
 		return err
 	}
 	r.body.buffer = body
@@ -143,4 +153,20 @@ func replaceByText(r *request, d api.NewDocument) error {
 	r.http.Request.SetRequestURI(string(path) + "?" + args.String())
 	r.http.Request.Header.SetContentType(jsonContentType)
 	return nil
+}
+
+// encodedBytes returns about how long the texts of a document are in JSON.
+func encodedBytes(d *api.NewDocument) int {
+	total := d.Bytes()
+	for _, text := range append([]string{d.Text}, d.Pages...) {
+		for _, c := range []byte(text) {
+			switch {
+			case c == '\n', c == '\r', c == '\t', c == '"', c == '\\':
+				total += len(`\n`) - 1
+			case c < ' ':
+				total += len(`\u0001`) - 1
+			}
+		}
+	}
+	return total
 }

@@ -12,6 +12,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"unicode/utf8"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/convert"
@@ -23,6 +24,16 @@ const textFileBytesMax = 2*api.MaxDocumentTextBytes + 2
 
 // NeedsConverter reports whether only a Converter can read a file with this name.
 func NeedsConverter(name string) bool { return folder.File{Path: name}.IsConverted() }
+
+// TextBytes returns how much memory Text takes at most. A byte of an old encoding can become three in
+// UTF-8, and the result is copied once.
+func TextBytes(f api.DocumentFile) int {
+	size := min(len(f.Content), textFileBytesMax)
+	if utf8.Valid(f.Content[:size]) {
+		return size
+	}
+	return 6 * size
+}
 
 // Text returns the document of a file that needs no Converter. Its errors are for the client.
 func Text(ctx context.Context, f api.DocumentFile) (api.NewDocument, error) {

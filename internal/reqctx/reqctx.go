@@ -126,34 +126,6 @@ func Recheck(ctx context.Context) error {
 	return nil
 }
 
-type responseBudgetKey struct{}
-
-// WithResponseBudget returns a context for a request whose response is limited in size. The
-// function reserve is called with the size of each record that was read, before the next one is
-// read. If it returns an error, the request ends with this error. Several goroutines may call it at
-// the same time.
-func WithResponseBudget(ctx context.Context, reserve func(bytes int) error) context.Context {
-	return context.WithValue(ctx, responseBudgetKey{}, reserve)
-}
-
-// WithoutResponseBudget revokes WithResponseBudget for a part of a request that must not be
-// refused.
-func WithoutResponseBudget(ctx context.Context) context.Context {
-	return context.WithValue(ctx, responseBudgetKey{}, nil)
-}
-
-// ReserveResponse calls the context's reserve function for a part of the response that was read.
-func ReserveResponse(ctx context.Context, bytes int) error {
-	if reserve, ok := ctx.Value(responseBudgetKey{}).(func(int) error); ok {
-		return reserve(bytes)
-	}
-	return nil
-}
-
-// ReserveWork is like ReserveResponse for memory that a request only computes with. That counts
-// less, because it is never encoded.
-func ReserveWork(ctx context.Context, bytes int) error { return ReserveResponse(ctx, bytes/4) }
-
 type missingKey struct{}
 
 // missingShards collects the shards that did not answer.

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/qdrant/go-client/qdrant"
@@ -48,19 +47,9 @@ type call struct {
 	idempotencyKey string
 	admitted       proto.Message // the message, once the caller's permission for it is checked
 
-	start        time.Time    // when its header arrived
-	messageBytes int          // after decompression
-	reserved     atomic.Int64 // bytes of Options.Memory; any goroutine may add to them
-	wanted       atomic.Int64 // what reserved would have been when the response was last refused
-}
-
-// reserve takes memory until the call ends. Any goroutine may call it.
-func (c *call) reserve(bytes int) error {
-	err := c.server.options.Memory.Grow(c.caller.Principal(), int(c.reserved.Load()), bytes)
-	if err == nil {
-		c.reserved.Add(int64(bytes))
-	}
-	return err
+	start        time.Time   // when its header arrived
+	messageBytes int         // after decompression
+	memory       *quota.Hold // set once the caller is known
 }
 
 type callKey struct{}
@@ -165,10 +154,10 @@ func (s *Server) admitAndRun(ctx context.Context, m *method, c *call, stream grp
 		return api.Errorf(api.KindInvalid, "idempotency-key: %d bytes, at most %d are accepted",
 			len(c.idempotencyKey), maxIdempotencyKeyBytes)
 	}
-	defer func() { s.options.Memory.Return(c.caller.Principal(), int(c.reserved.Load())) }()
-	ctx = reqctx.WithResponseBudget(ctx, func(bytes int) error {
-		if err := c.reserve(responseFactor * bytes); err != nil {
-			c.wanted.Store(c.reserved.Load() + int64(responseFactor*bytes))
+	c.memory = s.options.Memory.Hold(c.caller.Principal(), false)
+	defer c.memory.Release()
+	ctx = reqctx.WithResponseBudget(reqctx.WithWorkBudget(ctx, c.memory), func(bytes int) error {
+		if err := c.memory.TakeResponse(responseFactor * bytes); err != nil {
 			return fmt.Errorf("%w: request fewer points, or omit vectors and payloads", err)
 		}
 		return nil
@@ -237,18 +226,7 @@ func (c *call) repeatRead(ctx context.Context, m *method, run func() error) erro
 	if m.rule.needs != auth.Read {
 		return run()
 	}
-
-	memory, principal, forMessage := c.server.options.Memory, c.caller.Principal(), c.reserved.Load()
-	return memory.Repeat(ctx, principal, func() (wanted int, err error) {
-		err = run()
-		total := c.wanted.Swap(0)
-		if total == 0 || api.KindOf(err) != api.KindOverloaded {
-			return 0, err
-		}
-
-		memory.Return(principal, int(c.reserved.Swap(forMessage)-forMessage))
-		return int(total - forMessage), err
-	})
+	return c.memory.Repeat(ctx, run)
 }
 
 // admit checks the caller's permission, which may depend on aliases.

@@ -1,11 +1,13 @@
 package grpcserver
 
 import (
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/qdrant/go-client/qdrant"
 	"google.golang.org/grpc"
@@ -15,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/test/oracle"
 )
 
@@ -100,7 +103,7 @@ func TestDecodedBytesCoverTheHeap(t *testing.T) {
 func TestDecodedMessagesAreBounded(t *testing.T) {
 	const budget = 1 << 20
 	counted := quota.NewMemory(budget)
-	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{Memory: counted}))
+	points := qdrant.NewPointsClient(serveAndDial(t, oracle.New(), Options{Memory: counted, RequestTimeout: 2 * time.Second}))
 	f := func(ids int, want codes.Code, text string, retry bool) {
 		t.Helper()
 		var trailer metadata.MD
@@ -112,6 +115,7 @@ func TestDecodedMessagesAreBounded(t *testing.T) {
 	}
 	f(20_000, codes.ResourceExhausted, "when decoded, at most 2097152", false)
 	f(10_000, codes.NotFound, "", false)
-	counted.Overdraw(quota.Owner, budget/2)
-	f(10_000, codes.ResourceExhausted, "would exceed", true)
+	other := counted.Hold(quota.Owner, false)
+	testutil.Must(t, errors.Join(other.TryTake(1), other.Take(t.Context(), budget)))
+	f(10_000, codes.ResourceExhausted, "another such request is running", true)
 }

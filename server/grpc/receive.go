@@ -74,11 +74,17 @@ func (c *call) receive(ctx context.Context, message proto.Message) error {
 
 // reserveUpTo waits until the call holds at least so many bytes.
 func (c *call) reserveUpTo(ctx context.Context, bytes int) error {
-	held := int(c.reserved.Load())
-	if bytes <= held {
+	missing := bytes - c.memory.Own()
+	if missing <= 0 {
 		return nil
 	}
-	return quota.Await(ctx, held, func() error { return c.reserve(bytes - held) })
+
+	if _, limited := ctx.Deadline(); !limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, c.start.Add(quota.TimeFor(c.messageBytes, c.server.options.RequestTimeout)))
+		defer cancel()
+	}
+	return c.memory.Take(ctx, missing)
 }
 
 // readMessage returns the encoded message of a call, after decompression.

@@ -28,12 +28,10 @@ import (
 // frame is one request that the server processes. It belongs to one goroutine at a time.
 type frame struct {
 	wire.Header
-	arrived   time.Time
-	body      []byte          // decompressed
-	principal quota.Principal // whose share has the reserved bytes
-	reserved  int             // bytes reserved in the server's budget
-	response  atomic.Int64    // bytes reserved there for the response
-	credit    bool            // it holds one of the connection's credits
+	arrived time.Time
+	body    []byte      // decompressed
+	memory  *quota.Hold // nil if the frame is refused by its header
+	credit  bool        // it holds one of the connection's credits
 }
 
 // conn is a client's connection.
@@ -351,7 +349,7 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &frame{Header: header, principal: c.principal, arrived: time.Now()}
+	f := &frame{Header: header, memory: c.server.options.Memory.Hold(c.principal, false), arrived: time.Now()}
 	if f.BodyBytes > maxBytes {
 		err := errBeforeHello(f.BodyBytes, maxBytes)
 		c.refuse(f, err)
@@ -367,13 +365,12 @@ func (c *conn) next(maxBytes int) (*frame, error) {
 	if c.greeted {
 		c.setReadDeadline(c.server.options.RequestTimeout)
 	}
-	if err := c.server.reserve(f, f.BodyBytes); err != nil {
+	if err := f.reserve(f.BodyBytes); err != nil {
 		c.refuse(f, err)
 		c.done(f)
 		_, err = c.in.Discard(header.BodyBytes)
 		return nil, err
 	}
-	f.reserved = f.BodyBytes
 	body := c.server.buffer(f.BodyBytes)[:f.BodyBytes]
 	if _, err := io.ReadFull(c.in, body); err != nil {
 		c.done(f)
@@ -426,10 +423,9 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 	if n > maxBytes {
 		return errBeforeHello(n, maxBytes)
 	}
-	if err := c.server.reserve(f, n); err != nil {
+	if err := f.reserve(n); err != nil {
 		return err
 	}
-	f.reserved += n
 	out, err := wire.Decompress(c.server.buffer(min(n, keptBufferBytes)), f.Flags, f.body)
 	c.server.giveBack(f.body)
 	f.body = out
@@ -511,23 +507,13 @@ const responseFactor = 3
 
 // reserveDecoded reserves memory for the decoded form of a frame, until done.
 func (c *conn) reserveDecoded(f *frame, bytes int) error {
-	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, func(n int) error {
-		err := c.server.reserve(f, n)
-		if err == nil {
-			f.reserved += n
-		}
-		return err
-	})
+	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, f.reserve)
 }
 
 // withBudget returns a context that reserves memory for the response to a frame, until done.
 func (c *conn) withBudget(ctx context.Context, f *frame) context.Context {
-	return reqctx.WithResponseBudget(ctx, func(bytes int) error {
-		err := c.server.reserve(f, responseFactor*bytes)
-		if err == nil {
-			f.response.Add(responseFactor * int64(bytes))
-		}
-		return err
+	return reqctx.WithResponseBudget(reqctx.WithWorkBudget(ctx, f.memory), func(bytes int) error {
+		return withPause(f.memory.TakeResponse(responseFactor * bytes))
 	})
 }
 
@@ -564,8 +550,9 @@ func (c *conn) done(f *frame) {
 
 // unreserve returns the memory that a frame has reserved to the server's budget.
 func (c *conn) unreserve(f *frame) {
-	c.server.options.Memory.Return(f.principal, f.reserved+int(f.response.Swap(0)))
-	f.reserved = 0
+	if f.memory != nil {
+		f.memory.Release()
+	}
 }
 
 func (c *conn) payBack(f *frame) {

@@ -300,12 +300,16 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes from the budget for frames and answers, within the share of f's principal.
-func (s *Server) reserve(f *frame, n int) error {
-	if err := s.options.Memory.Grow(f.principal, f.reserved+int(f.response.Load()), n); err != nil {
+// reserve takes n bytes for a frame. It does not wait, because that would hold up the heartbeats behind
+// the frame.
+func (f *frame) reserve(n int) error { return withPause(f.memory.TryTake(n)) }
+
+// withPause tells the client how long to wait if memory is in use.
+func withPause(err error) error {
+	if api.KindOf(err) == api.KindOverloaded {
 		return &api.Error{Kind: api.KindOverloaded, RetryAfter: overloadedFor, Text: err.Error()}
 	}
-	return nil
+	return err
 }
 
 // buffer returns an empty buffer of at least the given size.

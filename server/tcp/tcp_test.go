@@ -864,9 +864,7 @@ func TestFramesAreBounded(t *testing.T) {
 			r := p.connect(t)
 			large := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"` + strings.Repeat("x", 20_000) + `"`)}}}
 			go r.send(wire.FrameSubmitBatch, 0, 2, large)
-			r.refusal(2, 429)
-			r.send(wire.FrameSubmitBatch, wire.FlagS2, 3, large) // small until it is decompressed
-			r.refusal(3, 429)
+			r.refusal(2, 413)
 			small := &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: wire.Raw(`"x"`)}}}
 			const full = 10_000 + 10_000/16 // with the headroom for small frames
 			memory.Overdraw(quota.Owner, full)

@@ -139,6 +139,8 @@ func versionOf(r api.Record) *version {
 // read returns nil if there is no such memory.
 func (h history) read(ctx context.Context, id api.PointID) (*version, error) {
 	request := api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true}}
+	ctx, done := reqctx.InnerRead(ctx)
+	defer done()
 	found, err := h.of.reader.Retrieve(ctx, h.collection.FullName(), request)
 	if err != nil || len(found) == 0 {
 		return nil, err
@@ -205,7 +207,9 @@ func (h history) overtakenBy(ctx context.Context, rivals []api.PointID,
 	known map[api.PointID]bool) (overtaken []api.PointID, err error) {
 	request := api.ScrollRequest{Limit: api.MaxMemories, Filter: supersededByAny(rivals), Select: api.Selection{Payload: true}}
 	for {
-		page, err := h.of.reader.Scroll(reqctx.Composing(ctx), h.collection.FullName(), request)
+		inner, done := reqctx.InnerRead(reqctx.Composing(ctx))
+		page, err := h.of.reader.Scroll(inner, h.collection.FullName(), request)
+		done()
 		if err != nil {
 			return nil, err
 		}

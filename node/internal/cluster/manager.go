@@ -558,9 +558,13 @@ func (m *Manager) limitResponse(ctx context.Context) (limited context.Context, d
 	var reserved atomic.Int64
 	limited = reqctx.WithResponseBudget(ctx, func(bytes int) error {
 		n := int64(bytes) * responseFactor
-		if m.responses.Add(n) > most {
+		if m.responses.Add(n) > most && n > 0 {
 			m.responses.Add(-n)
-			return api.Errorf(api.KindOverloaded,
+			kind := api.KindOverloaded
+			if reserved.Load()+n > most {
+				kind = api.KindTooLarge
+			}
+			return api.Errorf(kind,
 				"answers to other nodes would take more than %d bytes: ask for fewer points, or without vectors and payloads",
 				most)
 		}
