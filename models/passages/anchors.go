@@ -1,6 +1,7 @@
 package passages
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/zeebo/xxh3"
@@ -42,19 +43,34 @@ func pieces(section string, code bool) (all []string) {
 	if len(section) <= anchorDistance {
 		return []string{section}
 	}
-	start, places := 0, placesIn(section, code)
-	for i, p := range places {
-		inside := p.offset >= text.PassageBytesMax/2 && len(section)-p.offset >= text.PassageBytesMax/2
-		if inside && bestAround(places, i) {
-			all, start = append(all, section[start:p.offset]), p.offset
+
+	// A section may have millions of places, so only those near the undecided ones are kept.
+	var places []place
+	start, decided := 0, 0
+	decideBefore := func(offset int) {
+		for ; decided < len(places) && places[decided].offset < offset; decided++ {
+			p := places[decided]
+			inside := p.offset >= text.PassageBytesMax/2 && len(section)-p.offset >= text.PassageBytesMax/2
+			if inside && bestAround(places, decided) {
+				all, start = append(all, section[start:p.offset]), p.offset
+			}
 		}
 	}
+	eachPlace(section, code, func(p place) {
+		decideBefore(p.offset - anchorDistance)
+		if decided > 2*anchorDistance { // there is at most one place for each byte
+			places, decided = slices.Delete(places, 0, anchorDistance), decided-anchorDistance
+		}
+		places = append(places, p)
+	})
+	decideBefore(len(section))
 	return append(all, section[start:])
 }
 
-func placesIn(s string, code bool) (places []place) {
+// eachPlace calls fn for the places of a text, in their order.
+func eachPlace(s string, code bool, fn func(place)) {
 	add := func(offset int, kind uint64) {
-		places = append(places, place{offset, kind<<56 | xxh3.HashString(s[offset:min(offset+rankedBytes, len(s))])>>8})
+		fn(place{offset, kind<<56 | xxh3.HashString(s[offset:min(offset+rankedBytes, len(s))])>>8})
 	}
 	offset, afterEmpty := 0, false
 	for line := range strings.Lines(s) {
@@ -78,7 +94,6 @@ func placesIn(s string, code bool) (places []place) {
 		}
 		offset, afterEmpty = offset+len(line), empty
 	}
-	return places
 }
 
 // bestAround reports whether a place has a better rank than all others within anchorDistance.

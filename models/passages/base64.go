@@ -1,6 +1,7 @@
 package passages
 
 import (
+	"iter"
 	"strings"
 	"unicode"
 )
@@ -10,18 +11,25 @@ import (
 const base64BytesMin = 256
 
 // withoutBase64 cuts inline pictures and other data out of the sections of a text.
-func withoutBase64(text string, sections []section) (parts []section) {
-	for _, s := range sections {
-		for at := s.start; at < s.end; at++ {
-			begin := at
-			at += runBytes(text[at:s.end])
-			if run := text[begin:at]; len(run) >= base64BytesMin && isMixed(run) {
-				parts, s.start = append(parts, section{s.start, begin, s.heading}), at
+func withoutBase64(text string, sections iter.Seq[section]) iter.Seq[section] {
+	return func(yield func(section) bool) {
+		for s := range sections {
+			for at := s.start; at < s.end; at++ {
+				begin := at
+				at += runBytes(text[at:s.end])
+				if run := text[begin:at]; len(run) < base64BytesMin || !isMixed(run) {
+					continue
+				}
+				if !yield(section{s.start, begin, s.heading}) {
+					return
+				}
+				s.start = at
+			}
+			if !yield(s) {
+				return
 			}
 		}
-		parts = append(parts, s)
 	}
-	return parts
 }
 
 // runBytes returns the length of the Base64 with which a text begins. It continues after full

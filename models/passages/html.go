@@ -2,6 +2,8 @@ package passages
 
 import (
 	"bytes"
+	"errors"
+	"io"
 	"slices"
 	"sort"
 	"strings"
@@ -12,21 +14,23 @@ import (
 
 // visibleText returns the text that a browser shows for an HTML page, and its title. Blocks become
 // paragraphs. It leaves out navigation, and all around the main content if that has the headline.
-func visibleText(source string) outline {
+func visibleText(source string) (outline, error) {
 	p := &page{onlyMain: true}
-	p.read(source)
-	if !p.hasHeadline {
+	err := p.read(source)
+	if err == nil && !p.hasHeadline {
 		p = &page{keepNavigation: p.navigation.isOpen()} // without its end tag, it would take the rest
-		p.read(source)
+		err = p.read(source)
 	}
-	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links, blocks: p.tables}
+	return outline{text: string(p.text), headings: p.headings, marks: p.marks, links: p.links, blocks: p.tables}, err
 }
 
 // read takes tokens instead of a tree, because only they tell the lines of the source.
-func (p *page) read(source string) {
+func (p *page) read(source string) error {
 	p.line = 1
-	tokens := html.NewTokenizer(strings.NewReader(source))
-	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() { // the only error is the end
+	input := &tagReader{source: source}
+	tokens := html.NewTokenizer(input)
+	for kind := tokens.Next(); kind != html.ErrorToken; kind = tokens.Next() {
+		input.endToken(len(tokens.Raw()))
 		next := p.line + bytes.Count(tokens.Raw(), []byte("\n"))
 		switch kind {
 		case html.TextToken:
@@ -43,6 +47,10 @@ func (p *page) read(source string) {
 		p.line = next
 	}
 	p.endHeading()
+	if err := tokens.Err(); !errors.Is(err, io.EOF) {
+		return err
+	}
+	return nil
 }
 
 // page collects the visible text of HTML.

@@ -34,20 +34,12 @@ func markdownOutline(s string) (o outline, err error) {
 	if lines := strings.Count(s, "\n"); lines > markdownLinesMax {
 		return o, api.Errorf(api.KindTooLarge, "text: %d lines of Markdown, at most %d are accepted", lines, markdownLinesMax)
 	}
-	skipped := len(frontMatter.FindString(s))
-	root := newBlockParser().Parse(text.NewReader([]byte(s[skipped:])))
-	o.text = s
-	for n := root.FirstChild(); n != nil; n = n.NextSibling() {
-		h, ok := n.(*ast.Heading)
-		if !ok || h.Lines().Len() == 0 {
-			continue
-		}
-		from, to := textOf(h, skipped)
-		o.headings = append(o.headings, heading{start: lineStart(s, from), end: to,
-			level: h.Level, title: s[from:to]})
-	}
+	found := &markdownBlocks{text: s, skipped: len(frontMatter.FindString(s))}
+	newBlockParser(found).Parse(text.NewReader([]byte(s[found.skipped:])))
+	o.text, o.headings = s, found.headings
+
 	prose := 0 // where the latest code has ended
-	for _, code := range appendFenced(nil, root, s, skipped) {
+	for _, code := range found.fenced {
 		o.blocks = append(o.blocks, markdownTables(s, span{prose, code.start})...)
 		o.blocks, prose = append(o.blocks, code), code.end
 	}
@@ -58,19 +50,63 @@ func markdownOutline(s string) (o outline, err error) {
 // closingFence matches the line after fenced code, unless its list or quote has ended first.
 var closingFence = regexp.MustCompile(`\A[ \t>]*(` + "```|~~~)")
 
-// appendFenced appends the fenced code below a node of s[skipped:].
-func appendFenced(blocks []block, parent ast.Node, s string, skipped int) []block {
-	for n := parent.FirstChild(); n != nil; n = n.NextSibling() {
-		if n.Kind() != ast.KindFencedCodeBlock || n.Lines().Len() == 0 {
-			blocks = appendFenced(blocks, n, s, skipped)
-			continue
-		}
-		from, to := textOf(n, skipped)
+// markdownBlocks collects what an outline needs while the parser runs.
+type markdownBlocks struct {
+	text     string
+	skipped  int // bytes of text that the parser does not see
+	headings []heading
+	fenced   []block
+
+	underlined bool // the latest new block turns the paragraph before it into a heading
+}
+
+// add notes a block that has ended.
+func (m *markdownBlocks) add(n ast.Node) {
+	if n.Lines().Len() == 0 {
+		return
+	}
+
+	s := m.text
+	from, to := textOf(n, m.skipped)
+	if h, ok := n.(*ast.Heading); ok && n.Parent().Kind() == ast.KindDocument {
+		m.headings = append(m.headings, heading{start: lineStart(s, from), end: to, level: h.Level, title: s[from:to]})
+	}
+	if n.Kind() == ast.KindFencedCodeBlock {
 		from = lineStart(s, from)
 		to += len(closingFence.FindString(s[to:]))
-		blocks = append(blocks, block{span{from, to}, s[lineStart(s, max(from-1, 0)):from]})
+		m.fenced = append(m.fenced, block{span{from, to}, s[lineStart(s, max(from-1, 0)):from]})
 	}
-	return blocks
+}
+
+// forgetful parses blocks without keeping their tree, which can take 200 times the size of the text.
+// The parser only ever looks at the last child of a block.
+type forgetful struct {
+	parser.BlockParser
+	found *markdownBlocks
+}
+
+func (f forgetful) Open(parent ast.Node, r text.Reader, pc parser.Context) (ast.Node, parser.State) {
+	node, state := f.BlockParser.Open(parent, r, pc)
+	if node != nil {
+		f.found.underlined = state&parser.RequireParagraph != 0
+	}
+	return node, state
+}
+
+func (f forgetful) Close(node ast.Node, r text.Reader, pc parser.Context) {
+	f.BlockParser.Close(node, r, pc)
+	parent := node.Parent()
+	if parent == nil {
+		return
+	}
+
+	f.found.add(node)
+	if !f.found.underlined || node.Kind() != ast.KindParagraph {
+		node.SetLines(&text.Segments{}) // otherwise each line gets a node in the end
+	}
+	for node.PreviousSibling() != nil {
+		parent.RemoveChild(parent, node.PreviousSibling())
+	}
 }
 
 // textOf returns the range of a node's lines. The parser has not seen the skipped bytes.
@@ -81,12 +117,13 @@ func textOf(n ast.Node, skipped int) (from, to int) {
 func lineStart(s string, offset int) int { return strings.LastIndexByte(s[:offset], '\n') + 1 }
 
 // newBlockParser returns a parser for one text. It does not look at the markup within lines.
-func newBlockParser() parser.Parser {
+func newBlockParser(found *markdownBlocks) parser.Parser {
 	blocks, containers := parser.DefaultBlockParsers(), new(int)
 	for i, b := range blocks {
 		if b.Value == parser.NewListParser() || b.Value == parser.NewBlockquoteParser() {
 			blocks[i].Value = limitedContainer{b.Value.(parser.BlockParser), containers}
 		}
+		blocks[i].Value = forgetful{blocks[i].Value.(parser.BlockParser), found}
 	}
 	return parser.NewParser(parser.WithBlockParsers(blocks...))
 }

@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	_ "embed" // for code_extensions.txt
+	"iter"
 	"path"
 	"slices"
 	"sort"
@@ -17,6 +18,7 @@ import (
 	"unicode"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/text"
 )
 
@@ -36,7 +38,8 @@ type Passage struct {
 
 // Split returns the passages of a document, in order. It leaves out the space between passages,
 // Base64, navigation, and passages without a letter or a digit. The function fits is as in
-// text.Split. Split returns an error if there are more than limit passages.
+// text.Split. Split returns an error if there are more than limit passages. It may wait for memory;
+// see reqctx.AwaitMemory.
 func Split(ctx context.Context, d *api.NewDocument, fits func(string) bool, limit int) ([]Passage, error) {
 	s := splitter{format: FormatOf(d), fits: fits, limit: limit}
 	if err := s.add(ctx, d.Text, 0); err != nil {
@@ -103,22 +106,37 @@ type section struct {
 // titleBytesMax bounds one heading in Passage.Heading, which all passages of its section repeat.
 const titleBytesMax = 200
 
-// sections divides the whole text. A heading without a text joins the section that follows it. It
-// gets the headings above the text, from the outermost, and returns those above its end.
-func (o *outline) sections(above []heading) (all []section, _ []heading) {
-	open, body := section{heading: joinTitles(above)}, 0 // the text of the open section begins at body
-	for _, h := range o.headings {
-		if text.HasWord(o.text[body:h.start]) {
-			open.end = h.start
-			all, open.start = append(all, open), h.start
+// sections divides the whole text. A heading without a text joins the section that follows it. above
+// has the headings above the text, from the outermost, and afterwards those above its end.
+func (o *outline) sections(above *[]heading) iter.Seq[section] {
+	return func(yield func(section) bool) {
+		start, body := 0, 0 // of the open section, and of its text
+		for _, h := range o.headings {
+			if text.HasWord(o.text[body:h.start]) {
+				if !yield(section{start, h.start, joinTitles(*above)}) {
+					return
+				}
+				start = h.start
+			}
+			h.title, body = shortTitle(h.title), h.end
+			*above = append(slices.DeleteFunc(*above, func(a heading) bool { return a.level >= h.level }), h)
 		}
-		h.title = text.OneLine(h.title)
-		h.title = strings.ToValidUTF8(h.title[:min(len(h.title), titleBytesMax)], "")
-		above = append(slices.DeleteFunc(above, func(a heading) bool { return a.level >= h.level }), h)
-		open.heading, body = joinTitles(above), h.end
+		yield(section{start, len(o.text), joinTitles(*above)})
 	}
-	open.end = len(o.text)
-	return append(all, open), above
+}
+
+// shortTitle returns the beginning of a title, in one line.
+func shortTitle(title string) string {
+	var words []string
+	length := 0
+	for word := range strings.FieldsSeq(title) {
+		words = append(words, word[:min(len(word), titleBytesMax)])
+		if length += len(word); length >= titleBytesMax {
+			break
+		}
+	}
+	title = strings.Join(words, " ")
+	return strings.ToValidUTF8(title[:min(len(title), titleBytesMax)], "")
 }
 
 func joinTitles(headings []heading) string {
@@ -153,24 +171,30 @@ type splitter struct {
 	limit    int
 	passages []Passage
 	above    []heading // at the end of the latest page
+
+	unreserved int // bytes of the latest passages; see reservePassages
 }
 
 // add appends the passages of a page, or of the whole text if page is 0.
 func (s *splitter) add(ctx context.Context, source string, page int) error {
+	reserved := outlineBytes(s.format, source)
+	if err := reqctx.AwaitMemory(ctx, reserved); err != nil {
+		return err
+	}
+	defer reqctx.ReturnMemory(ctx, reserved)
+
 	o, err := s.outlineOf(strings.TrimPrefix(source, "\ufeff"), page)
 	if err != nil {
 		return err
 	}
-	var sections []section
-	sections, s.above = o.sections(s.above)
 	lineOf, ended := o.lines(), -1 // ended is the end of the latest passage in o.text
 	endGap := func(at int) {
 		if ended >= 0 {
 			s.passages[len(s.passages)-1].After = gap(o.text[ended:at])
 		}
 	}
-	for _, section := range withoutBase64(o.text, sections) {
-		start := section.start
+	for section := range withoutBase64(o.text, o.sections(&s.above)) {
+		start, headingBytes := section.start, len(section.heading) // its passages share the heading
 		for _, piece := range pieces(o.text[section.start:section.end], s.format == api.FormatCode) {
 			for _, part := range s.cut(ctx, &o, span{start, start + len(piece)}) {
 				skipped, passage := trim(o.text[part.start:part.end])
@@ -187,8 +211,16 @@ func (s *splitter) add(ctx context.Context, source string, page int) error {
 				}
 				endGap(at)
 				s.passages, ended = append(s.passages, p), at+len(passage)
+
+				s.unreserved, headingBytes = s.unreserved+passageBytes+headingBytes, 0
+				if p.Repeated > 0 || s.format == api.FormatHTML { // the text is no part of the source
+					s.unreserved += len(p.Text)
+				}
 			}
 			if err := cmp.Or(ctx.Err(), s.checkLimit()); err != nil {
+				return err
+			}
+			if err := s.reservePassages(ctx); err != nil {
 				return err
 			}
 			start += len(piece)
@@ -216,7 +248,7 @@ func (s *splitter) outlineOf(source string, page int) (o outline, err error) {
 	case api.FormatRST:
 		o.headings = rstHeadings(o.text)
 	case api.FormatHTML:
-		o = visibleText(o.text)
+		o, err = visibleText(o.text)
 	}
 	return o, err
 }

@@ -29,6 +29,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"hash"
 	"maps"
 	"slices"
 	"strings"
@@ -130,11 +131,13 @@ func (s Store) headIDs(name string) []api.PointID {
 }
 
 // revisionOf returns the revision of a document with this content.
-func (s Store) revisionOf(content []byte) string {
-	if s.Collection.Tenant == "" {
-		return hashOf(content)
+func (s Store) revisionOf(content hash.Hash) string {
+	prefix := ""
+	if tenant := s.Collection.Tenant; tenant != "" {
+		prefix = api.TenantRevisionPrefix
+		content.Write([]byte(tenant))
 	}
-	return api.TenantRevisionPrefix + hashOf(append(content, s.Collection.Tenant...))
+	return prefix + hex.EncodeToString(content.Sum(nil)[:16])
 }
 
 // identityKeys are the parts of a passage that owns needs.

@@ -3,8 +3,10 @@ package documents
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"hash"
 	"maps"
 	"slices"
 
@@ -80,18 +82,51 @@ func (s Store) NewWrite(ctx context.Context, model schema.Embedder, documents []
 		}
 		w.Names, w.documents = append(w.Names, d.Name), append(w.documents, added)
 	}
-	return w, nil
+
+	batchBytes := min(count, batchMax) * (stagedPassageBytes + metadataBytes/max(count, 1))
+	return w, reqctx.AwaitMemory(ctx, stagedCopies*batchBytes)
 }
+
+// A passage of a batch has about stagedPassageBytes besides its metadata, and is in memory
+// stagedCopies times: as a point, in a command, in the log and in rows.
+const (
+	stagedPassageBytes = 2 << 10
+	stagedCopies       = 4
+)
 
 // revisionWith returns the revision of a document whose passages have this metadata.
 func (w *Write) revisionWith(d *document, metadata json.RawMessage) (string, error) {
 	h := head{Kind: kindHead, Document: d.head.Document, Format: d.head.Format, Bytes: d.head.Bytes,
 		Passages: d.head.Passages, Metadata: metadata, Expires: d.head.Expires}
-	content, err := json.Marshal([]any{h, d.passages})
-	if err != nil {
+	content := sha256.New()
+	if err := writeContent(content, &h, d.passages); err != nil {
 		return "", err
 	}
 	return w.revisionOf(content), nil
+}
+
+// writeContent writes the JSON of [h, all] in pieces, because the whole can be many times as large as
+// the document.
+func writeContent(to hash.Hash, h *head, all []passages.Passage) error {
+	write := func(before string, value any) error {
+		encoded, err := json.Marshal(value)
+		to.Write([]byte(before))
+		to.Write(encoded)
+		return err
+	}
+	if err := write("[", *h); err != nil {
+		return err
+	}
+
+	before, end := ",[", ",null]"
+	for _, p := range all {
+		if err := write(before, p); err != nil {
+			return err
+		}
+		before, end = ",", "]]"
+	}
+	to.Write([]byte(end))
+	return nil
 }
 
 // keepRevision lets a document keep its stored passages if only its file has changed.
