@@ -12,6 +12,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 const (
@@ -223,6 +224,11 @@ func (r *reservation) leave() {
 		l.waiting.Add(-1)
 	}
 	r.serving, r.shared, r.direct, r.waiting = false, false, false, false
+}
+
+// budgetIn returns a context in which the engine counts its memory in the reservation.
+func (r *reservation) budgetIn(ctx context.Context) context.Context {
+	return reqctx.WithResponseBudget(reqctx.WithWorkBudget(ctx, r.memory), r.takeRecord)
 }
 
 // takeBody takes n bytes for the body. It waits until other requests have returned enough.

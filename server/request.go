@@ -85,7 +85,7 @@ func (r *request) begin(timeout time.Duration, inLedger bool) {
 		ctx, r.entries = reqctx.CollectEntries(ctx)
 	}
 	ctx, r.effects = effect.Track(ctx)
-	r.ctx = reqctx.WithResponseBudget(reqctx.WithWorkBudget(ctx, r.reserved.memory), r.reserved.takeRecord)
+	r.ctx = r.reserved.budgetIn(ctx)
 	r.out = append(r.out, resultPrefix...)
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/importer/upload"
-	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
@@ -82,15 +81,7 @@ func (a *documentsAPI) documentOf(r *request, f api.DocumentFile) (api.NewDocume
 	}
 
 	r.renewTimeout()
-	if err := reqctx.AwaitMemory(r.ctx, upload.TextBytes(f)); err != nil {
-		return api.NewDocument{}, err
-	}
-	ctx, leave, err := r.body.limits.gate.Enter(r.ctx, admission.Upload)
-	if err != nil {
-		return api.NewDocument{}, err
-	}
-	defer leave()
-	return upload.Text(ctx, f)
+	return upload.Text(r.ctx, f, r.body.limits.gate)
 }
 
 // convert counts the request as waiting while the Converter reads its file. That ends early if the

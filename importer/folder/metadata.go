@@ -35,6 +35,19 @@ func MetadataOf(d *api.NewDocument) (fields map[string]json.RawMessage, err erro
 	return fields, err
 }
 
+// MetadataBytes returns how much memory MetadataOf may take. The parser of YAML gives each value a copy
+// of its whole path, so that grows with the square of the size.
+func MetadataBytes(d *api.NewDocument) int {
+	if passages.FormatOf(d) != api.FormatMarkdown {
+		return 0
+	}
+	size := len(passages.FrontMatter(d.Text))
+	if size > frontMatterBytesMax {
+		return 0
+	}
+	return size * size * 5 / 4
+}
+
 var leadingZero = regexp.MustCompile(`^0\d+$`)
 
 func parseFrontMatter(text string, fields *map[string]json.RawMessage) error {

@@ -42,24 +42,29 @@ func NewConverter(command []string, server Memory) *Converter {
 // take turns. The error has KindOverloaded if the turn does not come soon enough, and KindInvalid
 // or KindTooLarge if the file cannot be read. When Convert returns, its process has ended.
 func (c *Converter) Convert(ctx context.Context, client string, f api.DocumentFile) (api.NewDocument, error) {
+	content, err := c.read(ctx, client, f)
+	if err != nil {
+		return api.NewDocument{}, err
+	}
+	return documentOf(ctx, f, content)
+}
+
+// read waits for the turn of a client, and reads its file.
+func (c *Converter) read(ctx context.Context, client string, f api.DocumentFile) (convert.Document, error) {
 	busy := &api.Error{Kind: api.KindOverloaded, RetryAfter: time.Second,
 		Text: fmt.Sprintf("the server has been reading other files for %v", c.waitTimeout)}
 	waiting, cancel := context.WithTimeoutCause(ctx, c.waitTimeout, busy)
 	defer cancel()
 	leave, err := c.turns.Enter(waiting, struct{}{}, client)
 	if err != nil {
-		return api.NewDocument{}, err
+		return convert.Document{}, err
 	}
 	defer leave()
 
 	late := api.Errorf(api.KindTooLarge, "%s took longer than %v to read", f.Name, c.readTimeout)
 	reading, cancel := context.WithTimeoutCause(ctx, c.readTimeout, late)
 	defer cancel()
-	content, err := c.run(reading, f)
-	if err != nil {
-		return api.NewDocument{}, err
-	}
-	return documentOf(f, content)
+	return c.run(reading, f)
 }
 
 // run lets a new process read a file, and kills it when ctx ends.

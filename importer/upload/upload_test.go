@@ -52,7 +52,7 @@ func sample(t *testing.T, name, path string) api.DocumentFile {
 func TestText(t *testing.T) {
 	f := func(name, content, metadata, want string) {
 		t.Helper()
-		d, err := Text(t.Context(), api.DocumentFile{Name: name, Content: []byte(content), Metadata: []byte(metadata)})
+		d, err := Text(t.Context(), api.DocumentFile{Name: name, Content: []byte(content), Metadata: []byte(metadata)}, nil)
 		got := d.Text + " " + string(d.Metadata)
 		if err != nil {
 			got = err.Error()

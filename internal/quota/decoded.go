@@ -57,8 +57,10 @@ var (
 	vector     = &prices{object: 256, inner: 128, list: 128, number: 5, text: 128, textByte: 1, wide: 8, inherited: true}
 	columns    = &prices{object: 512, inner: 512, list: 384, number: 5, text: 128, textByte: 1, inherited: true}
 	// raw stays JSON. The decoder only keeps the keys of the open objects, to find duplicates.
-	raw     = &prices{rawByte: 1, wide: 1024, inherited: true}
-	raws    = &prices{rawByte: 8, wide: 1024, inherited: true}
+	raw  = &prices{rawByte: 1, wide: 1024, inherited: true}
+	raws = &prices{rawByte: 8, wide: 1024, inherited: true}
+	// trees are decoded into maps and interfaces, as the messages of a history are.
+	trees   = &prices{object: 448, inner: 448, list: 64, number: 56, text: 64, rawByte: 3, wide: 8, inherited: true}
 	untyped = &prices{object: 768, inner: 768, list: 128, number: 96, text: 128, rawByte: 10, wide: 4, inherited: true}
 )
 
@@ -75,8 +77,10 @@ func pricesOf(parent, key []byte) *prices {
 		}
 	}
 	switch string(key) {
-	case "payload", "metadata", "result", "progress", "request", "response", "value", "text", "content":
+	case "payload", "metadata", "result", "progress", "request", "response", "value", "content":
 		return raw
+	case "messages", "text": // a question may be a history
+		return trees
 	case "input":
 		return texts
 	case "payloads":
@@ -153,7 +157,7 @@ func scan(b []byte, top *prices) (total int) {
 				if in.isList {
 					total += next.text
 				} else if next != in.prices {
-					total += next.rawByte * len(s)
+					total += min(next.rawByte, 1) * len(s) // a string is copied only once
 				}
 			}
 			i += len(s) + 1

@@ -1,6 +1,7 @@
 package quota_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"runtime"
 	"strings"
@@ -102,6 +103,14 @@ func TestJSONCoversTheHeap(t *testing.T) {
 	f(upsert, `{"points":[`+times(100, `{"id":1,"vector":[1],"payload":{"a":[`+times(5000, `{}`)+`]}}`)+`]}`)
 	f(upsert, `{"batch":{"ids":[`+times(10_000, `1`)+`],"vectors":[`+times(10_000, `[1]`)+`]}}`)
 	f(readerOf(rest.ReadOperations), `{"operations":[`+times(10_000, `{"delete":{"points":[]}}`)+`]}`)
+	untyped := readerOf(func(body []byte) (tree any, err error) {
+		err = json.Unmarshal(body, &tree)
+		return tree, err
+	})
+	for _, part := range []string{`{}`, `{"a":1}`, `1`, `"ab"`, `[]`} { // as package history decodes them
+		f(untyped, `{"messages":[{"content":[`+times(20_000, part)+`]}]}`)
+		f(untyped, `{"text":[`+times(20_000, part)+`]}`)
+	}
 	type effects struct {
 		Tasks map[string][]api.NewTask `json:"tasks"`
 	}

@@ -73,6 +73,11 @@ var errNeedsTurn = api.Errorf(api.KindOverloaded, "the request needs much memory
 func (h *Hold) takeFromBudget(n int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	return h.takeOwn(n)
+}
+
+// takeOwn takes n bytes of the budget. The caller holds h.mu.
+func (h *Hold) takeOwn(n int) error {
 	m := h.memory
 	switch {
 	case h.released:

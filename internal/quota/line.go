@@ -134,14 +134,20 @@ func (l *line) admitResponse(h *Hold, n, parked int) error {
 	return nil
 }
 
-// turnIsFor reports whether h has the turn or may take it.
+// turnIsFor reports whether h has the turn or may take it. A request may last long, so it loses the turn
+// as soon as its extra bytes fit into the budget.
 func (l *line) turnIsFor(h *Hold) bool {
 	if l.turn == nil || l.turn == h {
 		return true
 	}
-	l.turn.mu.Lock()
-	defer l.turn.mu.Unlock()
-	return !l.turn.hasTurn()
+
+	other := l.turn
+	other.mu.Lock()
+	defer other.mu.Unlock()
+	if other.extraOwn > 0 && other.takeOwn(other.extraOwn) == nil {
+		other.extend(&other.extraOwn, -other.extraOwn)
+	}
+	return !other.hasTurn()
 }
 
 // inBudget returns how many bytes of the budget a request holds.

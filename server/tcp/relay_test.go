@@ -258,7 +258,7 @@ func TestRelaysCountInShares(t *testing.T) {
 		loud := tenantToken(t, "loud")
 
 		first := submit(loud, 8_000) // beyond its share of the memory
-		first.refusal(2, 429)
+		first.refusal(2, 413)
 		for range 5 {
 			submit(loud, 1).expect(wire.FrameResult, 2)
 		}

@@ -60,7 +60,7 @@ func (rd *Reader) FacetIn(ctx context.Context, col *catalog.Collection, f api.Fa
 		most = api.MaxLimit
 	}
 	found, err := Ask(of, func(_ int, s Shard) ([]api.FacetHit, error) { return s.Facet(ctx, r, def, f.Keywords, most) })
-	if api.KindOf(err) == api.KindOverloaded && most > f.Limit {
+	if kind := api.KindOf(err); (kind == api.KindOverloaded || kind == api.KindTooLarge) && most > f.Limit {
 		err = fmt.Errorf("count each value of `%s` in several shards (a filter leaves fewer values): %w", f.Key, err)
 	}
 	if err != nil {

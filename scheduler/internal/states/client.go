@@ -150,7 +150,8 @@ func (c *Client) ReadPage(ctx context.Context, keys []string) (found []api.State
 	}
 
 	found, done, err := c.states.read(ctx, keys, pageBytes)
-	outOfMemory := api.KindOf(err) == api.KindOverloaded && len(found) > 0
+	kind := api.KindOf(err)
+	outOfMemory := (kind == api.KindOverloaded || kind == api.KindTooLarge) && len(found) > 0
 	if err != nil && !outOfMemory {
 		return nil, nil, err
 	}
