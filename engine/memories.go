@@ -24,9 +24,9 @@ import (
 func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.MemoryQuery) ([]backend.MemoryHit, error) {
 	began := time.Now()
 	ctx = query.WithoutTenants(ctx)
-	ctx, done := innerIfComposed(ctx)
-	defer done()
-	hits, err := retry(ctx, co.fanout, func() ([]backend.MemoryHit, error) { return co.memories.Search(ctx, name, q) })
+	hits, err := readMemories(ctx, co, func(ctx context.Context) ([]backend.MemoryHit, error) {
+		return co.memories.Search(ctx, name, q)
+	})
 	co.searched(api.SearchedMemories, began, err, func() api.SlowSearch {
 		return co.describe(name, &api.Query{Filter: q.Filter, Limit: q.Limit, Using: q.Using}, len(hits))
 	})
@@ -45,9 +45,9 @@ func (co *Coordinator) SearchMemories(ctx context.Context, name string, q api.Me
 
 // ListMemories returns a page of the matching memories, the newest first.
 func (co *Coordinator) ListMemories(ctx context.Context, name string, l api.MemoryList) (backend.MemoryPage, error) {
-	ctx, done := innerIfComposed(ctx)
-	defer done()
-	page, err := retry(ctx, co.fanout, func() (backend.MemoryPage, error) { return co.memories.List(ctx, name, l) })
+	page, err := readMemories(ctx, co, func(ctx context.Context) (backend.MemoryPage, error) {
+		return co.memories.List(ctx, name, l)
+	})
 	if len(page.Memories) > 0 || errors.Is(err, memories.ErrNoTimeIndex) {
 		co.indexMemoriesSoon(name)
 	}
@@ -217,10 +217,12 @@ func (co *Coordinator) embedMemories(ctx context.Context, w *memories.Write, ups
 	return nil
 }
 
-// innerIfComposed is reqctx.InnerRead if the server has composed a read, and does nothing otherwise.
-func innerIfComposed(ctx context.Context) (_ context.Context, done func()) {
-	if reqctx.Composed(ctx) {
-		return reqctx.InnerRead(ctx)
-	}
-	return ctx, func() {}
+// readMemories retries a read, as a reqctx.InnerRead if the server has composed it.
+func readMemories[T any](ctx context.Context, co *Coordinator, read func(context.Context) (T, error)) (T, error) {
+	return retry(ctx, co.fanout, func() (T, error) {
+		if reqctx.Composed(ctx) {
+			return reqctx.InnerRead(ctx, read)
+		}
+		return read(ctx)
+	})
 }

@@ -271,9 +271,9 @@ func strictModeOf(info *api.CollectionInfo) *api.StrictMode {
 // retrieve returns the existing memories with any number of ids.
 func (m *Manager) retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) (memories []api.Memory, err error) {
 	for some := range slices.Chunk(ids, api.MaxMemories) {
-		inner, done := reqctx.InnerRead(ctx)
-		records, err := m.Retrieve(inner, collection, api.RetrieveRequest{IDs: some, Select: s})
-		done()
+		records, err := reqctx.InnerRead(ctx, func(ctx context.Context) ([]api.Record, error) {
+			return m.Retrieve(ctx, collection, api.RetrieveRequest{IDs: some, Select: s})
+		})
 		if err != nil {
 			return nil, err
 		}

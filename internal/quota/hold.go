@@ -160,7 +160,7 @@ func (h *Hold) TakeWork(ctx context.Context, n int) error {
 // TakeResponse takes n bytes for the response without waiting; see Repeat. A negative amount is
 // returned.
 func (h *Hold) TakeResponse(n int) error {
-	if n < 0 {
+	if n <= 0 {
 		h.shrink(func() { h.returnResponse(-n) })
 		return nil
 	}

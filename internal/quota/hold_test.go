@@ -129,14 +129,25 @@ func TestTooLargeForAnIdleServer(t *testing.T) {
 	f("work", 1, true, work, 2000)
 }
 
-func TestInnerReadsReturnTheirMemory(t *testing.T) {
-	m := NewMemory(1000)
-	ctx := reqctx.WithResponseBudget(t.Context(), m.Hold(Owner, true).TakeResponse)
-	for range 10 {
-		inner, done := reqctx.InnerRead(ctx)
-		if err := reqctx.ReserveResponse(inner, 1200); err != nil || m.Used() != 600 {
-			t.Fatalf("got %v and %d bytes in use, want 600", err, m.Used())
+// TestInnerReads runs reads that fit only one at a time, on an idle and on a full server.
+func TestInnerReads(t *testing.T) {
+	const budget = 8 << 20
+	for _, others := range []int{0, budget} {
+		m := NewMemory(budget)
+		h := m.Hold(Owner, true)
+		_ = h.TryTake(1) // the body
+		m.Overdraw(Owner, others)
+		ctx := reqctx.WithResponseBudget(reqctx.WithWorkBudget(t.Context(), h), h.TakeResponse)
+		for range 3 {
+			used, err := reqctx.InnerRead(ctx, func(ctx context.Context) (_ int, err error) {
+				for i := 0; i < 10 && err == nil; i++ {
+					err = reqctx.ReserveResponse(ctx, 1<<20)
+				}
+				return m.Used() - others, err
+			})
+			if err != nil || used < 5<<20 || m.Used() != others+1 {
+				t.Fatalf("got %v, %d bytes during the read and %d after it, want 5 MiB and 1", err, used, m.Used()-others)
+			}
 		}
-		done()
 	}
 }

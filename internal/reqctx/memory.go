@@ -2,7 +2,9 @@ package reqctx
 
 import (
 	"context"
-	"sync/atomic"
+	"sync"
+
+	"github.com/vectord/vectord/api"
 )
 
 // This file lets the code that serves a request count its memory in the server's budget.
@@ -35,18 +37,63 @@ func ReserveResponse(ctx context.Context, bytes int) error {
 // less, because it is never encoded.
 func ReserveWork(ctx context.Context, bytes int) error { return ReserveResponse(ctx, bytes/4) }
 
-// InnerRead returns the context for a read that a request makes for itself. Its records count half,
-// because they are decoded but not encoded again. They count only until the caller calls done.
-func InnerRead(ctx context.Context) (_ context.Context, done func()) {
-	var reserved atomic.Int64
-	inner := WithResponseBudget(ctx, func(bytes int) error {
-		err := ReserveResponse(ctx, bytes/2)
-		if err == nil {
-			reserved.Add(int64(bytes / 2))
+// innerBytesMin is the least memory that InnerRead waits for.
+const innerBytesMin = 1 << 20
+
+// InnerRead runs a read that a request makes for itself, and that changes nothing. Its records count
+// half, because they are not encoded again, and only until it has ended.
+//
+// A read cannot wait where it lacks memory, and a request that writes cannot begin again. So InnerRead
+// waits for twice as much as the read has wanted, and repeats it.
+func InnerRead[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
+	for prepaid := 0; ; {
+		b := &innerBudget{outer: ctx, prepaid: prepaid}
+		result, err := read(WithResponseBudget(ctx, b.reserve))
+		b.release()
+		if !b.lacked || api.KindOf(err) != api.KindOverloaded || ctx.Value(workBudgetKey{}) == nil {
+			return result, err
 		}
+
+		prepaid = max(2*b.used, innerBytesMin)
+		if AwaitMemory(ctx, prepaid) != nil {
+			return result, err
+		}
+	}
+}
+
+// innerBudget is the memory of one attempt of InnerRead.
+type innerBudget struct {
+	outer   context.Context
+	prepaid int // with AwaitMemory
+
+	mu       sync.Mutex // guards the fields below
+	used     int
+	reserved int // with ReserveResponse
+	lacked   bool
+}
+
+func (b *innerBudget) reserve(bytes int) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.used += bytes / 2
+	missing := b.used - b.prepaid - b.reserved
+	if missing <= 0 {
+		return nil
+	}
+
+	if err := ReserveResponse(b.outer, missing); err != nil {
+		b.lacked = true
 		return err
-	})
-	return inner, func() { _ = ReserveResponse(ctx, -int(reserved.Swap(0))) } // returning cannot fail
+	}
+	b.reserved += missing
+	return nil
+}
+
+func (b *innerBudget) release() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_ = ReserveResponse(b.outer, -b.reserved) // returning cannot fail
+	ReturnMemory(b.outer, b.prepaid)
 }
 
 // WorkBudget is the memory of a request; see quota.Hold.

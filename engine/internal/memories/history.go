@@ -139,9 +139,9 @@ func versionOf(r api.Record) *version {
 // read returns nil if there is no such memory.
 func (h history) read(ctx context.Context, id api.PointID) (*version, error) {
 	request := api.RetrieveRequest{IDs: []api.PointID{id}, Select: api.Selection{Payload: true}}
-	ctx, done := reqctx.InnerRead(ctx)
-	defer done()
-	found, err := h.of.reader.Retrieve(ctx, h.collection.FullName(), request)
+	found, err := reqctx.InnerRead(ctx, func(ctx context.Context) ([]api.Record, error) {
+		return h.of.reader.Retrieve(ctx, h.collection.FullName(), request)
+	})
 	if err != nil || len(found) == 0 {
 		return nil, err
 	}
@@ -207,9 +207,9 @@ func (h history) overtakenBy(ctx context.Context, rivals []api.PointID,
 	known map[api.PointID]bool) (overtaken []api.PointID, err error) {
 	request := api.ScrollRequest{Limit: api.MaxMemories, Filter: supersededByAny(rivals), Select: api.Selection{Payload: true}}
 	for {
-		inner, done := reqctx.InnerRead(reqctx.Composing(ctx))
-		page, err := h.of.reader.Scroll(inner, h.collection.FullName(), request)
-		done()
+		page, err := reqctx.InnerRead(reqctx.Composing(ctx), func(ctx context.Context) (api.ScrollPage, error) {
+			return h.of.reader.Scroll(ctx, h.collection.FullName(), request)
+		})
 		if err != nil {
 			return nil, err
 		}

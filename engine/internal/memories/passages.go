@@ -95,7 +95,7 @@ func IsStored(object []byte) bool {
 
 // embedPassages embeds the passages of a text, which end at the given offsets.
 func embedPassages(ctx context.Context, e schema.Embedder, spec *vectorindex.Spec, s string, ends []int) (*relevance.Passages, error) {
-	if err := reqctx.ReserveWork(ctx, 2*spec.Dim*len(ends)); err != nil { // the codes, and their JSON
+	if err := reqctx.AwaitMemory(ctx, 2*spec.Dim*len(ends)); err != nil { // the codes, and their JSON
 		return nil, err
 	}
 
