@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/models/embedding"
@@ -126,6 +128,23 @@ func TestEachMessageIsStoredOnce(t *testing.T) {
 	f("growing", [2]int{0, 1}, [2]int{0, 2}, [2]int{0, 5}, [2]int{0, 8}, [2]int{0, 8})
 	f("sliding", [2]int{0, 6}, [2]int{2, 7}, [2]int{4, 8}, [2]int{6, 8})
 	f("new turns, and then all", [2]int{0, 6}, [2]int{6, 8}, [2]int{0, 8})
+}
+
+// TestInnerReadsReturnTheirMemory sends a history again, so that the request reads all of it.
+func TestInnerReadsReturnTheirMemory(t *testing.T) {
+	f := start(t, nil)
+	c := api.Conversation{Scope: ada, Messages: chat("one", "two", "three", "four")}
+	f.remember(c)
+
+	var taken, held atomic.Int64
+	ctx := reqctx.WithResponseBudget(t.Context(), func(bytes int) error {
+		taken.Add(int64(max(bytes, 0)))
+		held.Add(int64(bytes))
+		return nil
+	})
+	if _, err := f.Remember(ctx, "c", c, memory.Caller{}); err != nil || taken.Load() == 0 || held.Load() != 0 {
+		t.Errorf("got %v; %d of %d bytes are still held, want none", err, held.Load(), taken.Load())
+	}
 }
 
 // TestRequests sends requests, which "|" separates. DESIGN.md explains the words.
