@@ -17,6 +17,7 @@ import (
 	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/storage"
 )
 
@@ -292,7 +293,11 @@ func (p *proposal) startSending(ctx context.Context, ops []api.Operation, last b
 		if len(p.collection.Shards) == 1 {
 			outcomes <- p.send(ctx, s, parts[i], last)
 		} else {
-			go func() { outcomes <- p.send(ctx, s, parts[i], last) }()
+			go func() {
+				if err := service.Try(nil, func() error { outcomes <- p.send(ctx, s, parts[i], last); return nil }); err != nil {
+					outcomes <- shardOutcome{err: err}
+				}
+			}()
 		}
 	}
 	return started
