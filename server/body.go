@@ -70,8 +70,8 @@ type requestBody struct {
 }
 
 // receiveFirst reads the body of a request that may change something, before its handler runs. Many
-// handlers need no body, but must not act on half a request either. The handlers of snapshots, files
-// and states check their parameters first, and then read their large bodies themselves.
+// handlers need no body, but must not act on half a request either. The handlers of snapshots,
+// files and states check their parameters first, and then read their large bodies themselves.
 func (b *requestBody) receiveFirst() error {
 	h := &b.http.Request.Header
 	if n := h.ContentLength(); n == 0 || n == noBody || isUpload(h) || isDocumentFile(h) || isStateWrite(h) {

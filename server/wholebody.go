@@ -48,9 +48,9 @@ func (b *wholeBody) Read(p []byte) (n int, err error) {
 
 // arrived reports whether a stream that has ended has delivered the whole body.
 //
-// fasthttp records the last chunk only in a private field. The connection cannot tell instead: under
-// TLS, a client ends its data without closing the socket. If a new version renames the field, every
-// test with a chunked body fails.
+// fasthttp records the last chunk only in a private field. The connection cannot tell instead:
+// under TLS, a client ends its data without closing the socket. If a new version renames the field,
+// every test with a chunked body fails.
 func (b *wholeBody) arrived() bool {
 	if b.left == chunkedBody {
 		return reflect.ValueOf(b.stream).Elem().FieldByName("eof").Bool()

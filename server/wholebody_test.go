@@ -50,8 +50,8 @@ func (h *harness) expectCut(method, path, header, content string) {
 	}
 }
 
-// TestCutBodyChangesNothing cuts the body of every route that may change something, on a leader and on
-// a follower. The part that arrives is valid by itself.
+// TestCutBodyChangesNothing cuts the body of every route that may change something, on a leader and
+// on a follower. The part that arrives is valid by itself.
 func TestCutBodyChangesNothing(t *testing.T) {
 	mcp := func(http.ResponseWriter, *http.Request, auth.Caller, Scheduler) { t.Error("MCP got half a message") }
 	leader := withPoints(t, Options{Scheduler: newScheduler(t), MCP: mcp})

@@ -35,8 +35,8 @@ func MetadataOf(d *api.NewDocument) (fields map[string]json.RawMessage, err erro
 	return fields, err
 }
 
-// MetadataBytes returns how much memory MetadataOf may take. The parser of YAML gives each value a copy
-// of its whole path, so that grows with the square of the size.
+// MetadataBytes returns how much memory MetadataOf may take. The parser of YAML gives each value a
+// copy of its whole path, so that grows with the square of the size.
 func MetadataBytes(d *api.NewDocument) int {
 	if passages.FormatOf(d) != api.FormatMarkdown {
 		return 0

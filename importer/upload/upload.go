@@ -27,8 +27,8 @@ const textFileBytesMax = 2*api.MaxDocumentTextBytes + 2
 // NeedsConverter reports whether only a Converter can read a file with this name.
 func NeedsConverter(name string) bool { return folder.File{Path: name}.IsConverted() }
 
-// textBytes returns how much memory the decoding of a text takes at most. A byte of an old encoding can
-// become three in UTF-8, and the result is copied once.
+// textBytes returns how much memory the decoding of a text takes at most. A byte of an old encoding
+// can become three in UTF-8, and the result is copied once.
 func textBytes(content []byte) int {
 	if utf8.Valid(content) {
 		return len(content)
@@ -36,8 +36,8 @@ func textBytes(content []byte) int {
 	return 6 * len(content)
 }
 
-// Text returns the document of a file that needs no Converter. Its errors are for the client. It waits
-// for memory, and then for its turn at a gate, which may be nil.
+// Text returns the document of a file that needs no Converter. Its errors are for the client. It
+// waits for memory, and then for its turn at a gate, which may be nil.
 func Text(ctx context.Context, f api.DocumentFile, gate *admission.Gate) (api.NewDocument, error) {
 	if len(f.Content) > textFileBytesMax {
 		return api.NewDocument{}, refusal(f.Name, api.KindTooLarge, convert.ErrTooLong)

@@ -54,8 +54,8 @@ var ended = func() context.Context {
 	return ctx
 }()
 
-// TakeFromShare is like TryTake, but only a full share refuses the bytes. It is for reads that other
-// clients must not be able to hold up.
+// TakeFromShare is like TryTake, but only a full share refuses the bytes. It is for reads that
+// other clients must not be able to hold up.
 func (h *Hold) TakeFromShare(n int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -101,8 +101,8 @@ func (h *Hold) takeOwn(n int) error {
 	return nil
 }
 
-// takeWritten counts n bytes in the memory for writes, or nothing. The largest state exceeds a share
-// of this memory. Such a body fills the share instead of being refused.
+// takeWritten counts n bytes in the memory for writes, or nothing. The largest state exceeds a
+// share of this memory. Such a body fills the share instead of being refused.
 func (h *Hold) takeWritten(n int) error {
 	m := h.memory
 	shared := min(n, m.writeShares.Each()-h.writeShare)
@@ -215,9 +215,9 @@ func (h *Hold) returnResponse(n int) {
 	h.memory.Return(h.principal, n)
 }
 
-// Repeat calls read, which must change nothing. If its response has lacked memory, Repeat discards the
-// response, waits for that much memory as Take does, and calls read again. The result is the last
-// error of read.
+// Repeat calls read, which must change nothing. If its response has lacked memory, Repeat discards
+// the response, waits for that much memory as Take does, and calls read again. The result is the
+// last error of read.
 //
 // A read cannot wait where it lacks the memory, because it holds a permit to compute, and may hold
 // locks.

@@ -12,8 +12,8 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// TestRandomHolders runs requests that each fit into an idle server. All must succeed, within the bound,
-// and return everything.
+// TestRandomHolders runs requests that each fit into an idle server. All must succeed, within the
+// bound, and return everything.
 func TestRandomHolders(t *testing.T) {
 	const budget, requests, grownMax = 1 << 16, 20, 2 << 16
 	for seed := range uint64(30) {

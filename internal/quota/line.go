@@ -13,9 +13,10 @@ import (
 // line has the requests that wait for memory, the oldest first.
 //
 // A request learns only from its body how much it needs. So requests that hold memory may fill the
-// budget, and all wait for more. Therefore one of them at a time gets the turn to take memory beside
-// the budget. It never waits for its own memory, so it ends, and the next one follows. The turn also
-// serves a request that is larger than the budget. Its extra bytes hold up no ordinary request.
+// budget, and all wait for more. Therefore one of them at a time gets the turn to take memory
+// beside the budget. It never waits for its own memory, so it ends, and the next one follows. The
+// turn also serves a request that is larger than the budget. Its extra bytes hold up no ordinary
+// request.
 //
 // A waiter that does not fit holds up nobody behind it, because it may lack only its own share.
 type line struct {
@@ -111,9 +112,9 @@ func (l *line) admit(h *Hold, n int) error {
 	return nil
 }
 
-// admitResponse returns nil if a response may take n bytes. A slow client keeps its response after the
-// turn has ended. So a response gets the turn only if it lacks nothing but the bytes that other waiters
-// have parked.
+// admitResponse returns nil if a response may take n bytes. A slow client keeps its response after
+// the turn has ended. So a response gets the turn only if it lacks nothing but the bytes that other
+// waiters have parked.
 func (l *line) admitResponse(h *Hold, n, parked int) error {
 	m, held := h.memory, h.inBudget()
 	err := m.Grow(h.principal, held, n)
@@ -134,8 +135,8 @@ func (l *line) admitResponse(h *Hold, n, parked int) error {
 	return nil
 }
 
-// turnIsFor reports whether h has the turn or may take it. A request may last long, so it loses the turn
-// as soon as its extra bytes fit into the budget.
+// turnIsFor reports whether h has the turn or may take it. A request may last long, so it loses the
+// turn as soon as its extra bytes fit into the budget.
 func (l *line) turnIsFor(h *Hold) bool {
 	if l.turn == nil || l.turn == h {
 		return true

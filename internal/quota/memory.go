@@ -30,11 +30,12 @@ func NewMemory(bytes int) *Memory {
 	return m
 }
 
-// writtenMax returns how much of the budget writes may use. The rest is for reads, because writes wait
-// until their deadlines while a cluster has no majority.
+// writtenMax returns how much of the budget writes may use. The rest is for reads, because writes
+// wait until their deadlines while a cluster has no majority.
 func (m *Memory) writtenMax() int { return max(1, m.bytes/4*3) }
 
-// workMax returns how much memory a request may need for its decoded form, or for one piece of work.
+// workMax returns how much memory a request may need for its decoded form, or for one piece of
+// work.
 func (m *Memory) workMax() int { return 2 * m.bytes }
 
 // most returns how much of the budget a request of p gets on an idle server.

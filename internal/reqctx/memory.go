@@ -40,11 +40,11 @@ func ReserveWork(ctx context.Context, bytes int) error { return ReserveResponse(
 // innerBytesMin is the least memory that InnerRead waits for.
 const innerBytesMin = 1 << 20
 
-// InnerRead runs a read that a request makes for itself, and that changes nothing. Its records count
-// half, because they are not encoded again, and only until it has ended.
+// InnerRead runs a read that a request makes for itself, and that changes nothing. Its records
+// count half, because they are not encoded again, and only until it has ended.
 //
-// A read cannot wait where it lacks memory, and a request that writes cannot begin again. So InnerRead
-// waits for twice as much as the read has wanted, and repeats it.
+// A read cannot wait where it lacks memory, and a request that writes cannot begin again. So
+// InnerRead waits for twice as much as the read has wanted, and repeats it.
 func InnerRead[T any](ctx context.Context, read func(context.Context) (T, error)) (T, error) {
 	for prepaid := 0; ; {
 		b := &innerBudget{outer: ctx, prepaid: prepaid}
@@ -109,9 +109,9 @@ func WithWorkBudget(ctx context.Context, b WorkBudget) context.Context {
 	return context.WithValue(ctx, workBudgetKey{}, b)
 }
 
-// AwaitMemory reserves memory for work that takes more than the request's body, until the request ends
-// or calls ReturnMemory. It may wait for other requests, so the caller should hold no lock and no
-// permit. The error has KindTooLarge if even an idle server lacks the memory.
+// AwaitMemory reserves memory for work that takes more than the request's body, until the request
+// ends or calls ReturnMemory. It may wait for other requests, so the caller should hold no lock and
+// no permit. The error has KindTooLarge if even an idle server lacks the memory.
 func AwaitMemory(ctx context.Context, bytes int) error {
 	if b, ok := ctx.Value(workBudgetKey{}).(WorkBudget); ok {
 		return b.TakeWork(ctx, bytes)

@@ -182,9 +182,9 @@ func (w watched) Embed(ctx context.Context, texts []string) ([][]float32, error)
 	return nil, errWeightsChanged
 }
 
-// blame returns the error of a call that began with so many texts of the caller. The other texts were
-// fingerprintTexts, which every model accepts. If one of these is refused, the endpoint is failing,
-// and the caller may try again.
+// blame returns the error of a call that began with so many texts of the caller. The other texts
+// were fingerprintTexts, which every model accepts. If one of these is refused, the endpoint is
+// failing, and the caller may try again.
 func blame(err error, callersTexts int) error {
 	about, ok := errors.AsType[*TextError](err)
 	if !ok || about.Index < callersTexts {

@@ -46,8 +46,8 @@ func checkFingerprint(t *testing.T, model Prefixed) {
 	}
 }
 
-// TestEndpointThatRefusesNowAndThen tries every pattern of 400s over the first requests. An error may
-// blame only a text of the caller.
+// TestEndpointThatRefusesNowAndThen tries every pattern of 400s over the first requests. An error
+// may blame only a text of the caller.
 func TestEndpointThatRefusesNowAndThen(t *testing.T) {
 	var refusals atomic.Uint32 // one bit for each of the next requests
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -78,8 +78,8 @@ func (m *markdownBlocks) add(n ast.Node) {
 	}
 }
 
-// forgetful parses blocks without keeping their tree, which can take 200 times the size of the text.
-// The parser only ever looks at the last child of a block.
+// forgetful parses blocks without keeping their tree, which can take 200 times the size of the
+// text. The parser only ever looks at the last child of a block.
 type forgetful struct {
 	parser.BlockParser
 	found *markdownBlocks

@@ -106,8 +106,8 @@ type section struct {
 // titleBytesMax bounds one heading in Passage.Heading, which all passages of its section repeat.
 const titleBytesMax = 200
 
-// sections divides the whole text. A heading without a text joins the section that follows it. above
-// has the headings above the text, from the outermost, and afterwards those above its end.
+// sections divides the whole text. A heading without a text joins the section that follows it.
+// above has the headings above the text, from the outermost, and afterwards those above its end.
 func (o *outline) sections(above *[]heading) iter.Seq[section] {
 	return func(yield func(section) bool) {
 		start, body := 0, 0 // of the open section, and of its text

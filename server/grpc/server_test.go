@@ -557,8 +557,8 @@ func TestReceiving(t *testing.T) {
 	})
 }
 
-// TestCutMessageChangesNothing ends a call after each byte of its message. Some of these beginnings are
-// valid messages.
+// TestCutMessageChangesNothing ends a call after each byte of its message. Some of these beginnings
+// are valid messages.
 func TestCutMessageChangesNothing(t *testing.T) {
 	engine := oracle.New()
 	conn := serveAndDial(t, engine, Options{})

@@ -179,8 +179,8 @@ const responseWithin = 500 * time.Millisecond
 var notOffered = map[string]bool{"prompts/list": true, "prompts/get": true, "completion/complete": true,
 	"logging/setLevel": true, "resources/subscribe": true, "resources/unsubscribe": true}
 
-// survive is the outermost middleware. The SDK runs handlers in its own goroutines, where a panic would
-// end the process.
+// survive is the outermost middleware. The SDK runs handlers in its own goroutines, where a panic
+// would end the process.
 func (s *Server) survive(next sdk.MethodHandler) sdk.MethodHandler {
 	return func(ctx context.Context, method string, req sdk.Request) (res sdk.Result, err error) {
 		panicked := service.Try(s.log, func() error {

@@ -300,8 +300,8 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes for a frame. It does not wait, because that would hold up the heartbeats behind
-// the frame.
+// reserve takes n bytes for a frame. It does not wait, because that would hold up the heartbeats
+// behind the frame.
 func (f *frame) reserve(n int) error { return withPause(f.memory.TryTake(n)) }
 
 // withPause tells the client how long to wait if memory is in use.

@@ -105,8 +105,8 @@ func (w *Write) revisionWith(d *document, metadata json.RawMessage) (string, err
 	return w.revisionOf(content), nil
 }
 
-// writeContent writes the JSON of [h, all] in pieces, because the whole can be many times as large as
-// the document.
+// writeContent writes the JSON of [h, all] in pieces, because the whole can be many times as large
+// as the document.
 func writeContent(to hash.Hash, h *head, all []passages.Passage) error {
 	write := func(before string, value any) error {
 		encoded, err := json.Marshal(value)

@@ -9,8 +9,8 @@ import (
 	"github.com/vectord/vectord/models/passages"
 )
 
-// TestContentOfARevision guards the stored revisions: if they changed, all documents would be stored
-// again.
+// TestContentOfARevision guards the stored revisions: if they changed, all documents would be
+// stored again.
 func TestContentOfARevision(t *testing.T) {
 	h := head{Kind: kindHead, Document: "<a>", Metadata: []byte(`{"a": 1}`)}
 	for _, all := range [][]passages.Passage{nil, {{Text: "a"}}, {{Text: "<\n"}, {Text: "é", Page: 2}}} {

@@ -333,8 +333,8 @@ func (m *Manager) placements() (now map[uint32]catalogEntry, changed <-chan stru
 	return now, changed, nil
 }
 
-// keepRunning starts a loop that ends with m.stop, and begins again after a panic. The loop must not
-// open replicas, because that applies their logs.
+// keepRunning starts a loop that ends with m.stop, and begins again after a panic. The loop must
+// not open replicas, because that applies their logs.
 func (m *Manager) keepRunning(loop func()) {
 	m.work.Go(func() { service.Keep(m.stop, m.o.Logger, func(context.Context) { loop() }) })
 }
