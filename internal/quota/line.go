@@ -70,7 +70,7 @@ func (l *line) passTurn() {
 	l.serve()
 }
 
-// serve tries all waiters in their order, and wakes those that need not wait any longer.
+// serve tries all waiters in their order. It wakes each waiter that is served or refused for good.
 func (l *line) serve() {
 	parked := 0 // bytes of the budget that the waiters hold
 	for _, w := range l.waiters {
