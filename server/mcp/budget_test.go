@@ -28,9 +28,9 @@ func TestAnswersAreBounded(t *testing.T) {
 			t.Errorf("%s: code %q, want %q", tool, code, want)
 		}
 	}
-	f("list_tasks", `{}`, "overloaded")
-	f("get_task", `{"task_id":"`+submitted[0].TaskID.String()+`"}`, "overloaded")
-	f("get_state", `{"key":"k"}`, "overloaded")
+	f("list_tasks", `{}`, "payload_too_large")
+	f("get_task", `{"task_id":"`+submitted[0].TaskID.String()+`"}`, "payload_too_large")
+	f("get_state", `{"key":"k"}`, "payload_too_large")
 	f("list_states", `{}`, "")
 }
 
