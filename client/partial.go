@@ -72,9 +72,8 @@ func (m manyItems[T, R]) resume(ctx context.Context, earlier []R) ([]R, error) {
 	results := slices.Clone(earlier)
 	for at, i := range positions {
 		results[i] = later[at]
-		if refusal := m.errIn(&results[i]); mayHaveEffect(*m.errIn(&earlier[i])) {
-			*refusal = withEffect(*refusal, api.EffectUnknown)
-		}
+		refusal := m.errIn(&results[i])
+		*refusal = afterLoss(*refusal, mayHaveEffect(*m.errIn(&earlier[i])))
 	}
 	return m.finish(results, err)
 }

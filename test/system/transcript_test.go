@@ -61,7 +61,7 @@ func (t *transcript) fails(method string, o outcome, kind api.Kind) {
 
 func showError(err error) string {
 	_, typed := errors.AsType[*api.Error](err)
-	if typed {
+	if typed || errors.Is(err, context.DeadlineExceeded) { // a client gives that an effect, and so a type
 		return fmt.Sprintf("error(%v, %s)", api.KindOf(err), api.CodeOf(err))
 	}
 	return fmt.Sprintf("error(%v)", api.KindOf(err))
