@@ -335,7 +335,7 @@ func kindOfFile(name string) string {
 		part = "shard"
 	}
 	switch {
-	case filepath.Base(filepath.Dir(name)) == "index":
+	case filepath.Base(filepath.Dir(name)) == "index" && base != versionFile:
 		base = "graph"
 	case filepath.Ext(name) == ".sst":
 		base = "table"

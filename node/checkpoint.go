@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"time"
 
@@ -25,9 +24,9 @@ import (
 // migration comes later. Any later copy of its Raft log might have the entry that activates the new
 // version, which the previous program cannot apply.
 //
-// The checkpoint is in backupDir, which earlier programs empty when they have opened the data. So a
-// node that goes back without Rollback keeps no checkpoint that its program would not purge, and the
-// next upgrade makes a new one.
+// A node that goes back without Rollback loses its checkpoint, so the next upgrade makes a new one.
+// That is why the checkpoint is in backupDir: programs that know nothing of it, and would not purge
+// it, empty this folder when they have opened the data.
 //
 // A ledger has no checkpoint. It never migrates, and a member that forgets may contradict itself.
 
@@ -44,7 +43,7 @@ const (
 	versionFile = "version"
 )
 
-// clusterState names the files that a checkpoint has besides those of the main store.
+// clusterState names the files of a checkpoint that are no part of the main store.
 var clusterState = []string{cluster.IdentityFile, raftDir, shardsDir}
 
 // Checkpoint describes the data that a node has kept from before an upgrade.
@@ -186,15 +185,14 @@ func (k *checkpointer) removeLeftovers() error {
 	return err
 }
 
-// hasReached reports whether the versionFile has at least this version.
+// hasReached reports whether the versionFile has this version.
 func (k *checkpointer) hasReached(version uint32) bool {
 	text, err := storage.PeekFile(k.fs, k.dir, versionFile)
-	if err != nil {
-		return false
-	}
-	noted, err := strconv.ParseUint(string(text), 10, 32)
-	return err == nil && noted >= uint64(version)
+	return err == nil && string(text) == versionText(version)
 }
+
+// versionText has the version twice, so that a flipped bit does not make another one.
+func versionText(version uint32) string { return fmt.Sprintln(version, version) }
 
 // noteVersion writes the versionFile, once the data have the newest version.
 func (n *Node) noteVersion() {
@@ -204,7 +202,7 @@ func (n *Node) noteVersion() {
 	}
 
 	err := n.replica.Store.WriteFile(versionFile, func(w io.Writer) error {
-		_, err := fmt.Fprint(w, version)
+		_, err := io.WriteString(w, versionText(version))
 		return err
 	})
 	if err != nil {
@@ -212,8 +210,8 @@ func (n *Node) noteVersion() {
 	}
 }
 
-// expireCheckpoint is the goroutine that removes the checkpoint after its lifetime. A full disk ends
-// it earlier, because the checkpoint keeps the space of all data that were deleted since.
+// expireCheckpoint is the goroutine that removes the checkpoint after its lifetime. A full disk
+// ends it earlier, because the checkpoint keeps the space of all data that were deleted since.
 func (n *Node) expireCheckpoint(ctx context.Context) {
 	k := n.checkpointer
 	c, err := k.read()
@@ -226,6 +224,8 @@ func (n *Node) expireCheckpoint(ctx context.Context) {
 	repeat(ctx, nil, func() { // an unreadable checkpoint has the time zero
 		var reason string
 		switch free, known := n.replica.Store.DiskAvailable(); {
+		case c.Version >= n.process.NewestVersion:
+			reason = "the node has gone back to this version"
 		case n.replica.Clock.ExpiredBy() >= max(c.Time.Add(checkpointLifetime).UnixMilli(), 1):
 			reason = "it is a week old"
 		case known && free < api.DiskReserve:
@@ -242,9 +242,9 @@ func (n *Node) expireCheckpoint(ctx context.Context) {
 }
 
 // Rollback returns a data directory to its checkpoint, so that the program from before the upgrade
-// opens it again. All later writes are lost, so Rollback first passes the checkpoint to the function
-// confirm, and changes nothing if that returns an error. No node may have the directory open. If
-// Rollback is interrupted, it must be called again.
+// opens it again. All later writes are lost, so Rollback first passes the checkpoint to the
+// function confirm, and changes nothing if that returns an error. No node may have the directory
+// open. If Rollback is interrupted, it must be called again.
 func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (err error) {
 	k := newCheckpointer(nil, dir, slog.New(slog.DiscardHandler))
 	c, err := k.read()

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/durable"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/storage"
@@ -270,4 +272,20 @@ func TestNoMigrationWithoutCheckpoint(t *testing.T) {
 	if hasCheckpoint(durable.OS, c.DataDir) {
 		t.Error("the node has kept a checkpoint")
 	}
+}
+
+// TestCheckpointOfLaterVersionIsRemoved has a node that went back without a rollback. Its next
+// upgrade must not find the checkpoint of the first.
+func TestCheckpointOfLaterVersionIsRemoved(t *testing.T) {
+	t.Parallel()
+	a := extractArchive(t, candidateExamples)
+	disk := a.inMemory(nil)
+	testutil.Must(t, a.open(disk).Close())
+
+	later, err := json.Marshal(node.Checkpoint{Time: a.Time, Version: logversion.Newest})
+	testutil.Must(t, err)
+	testutil.Must(t, durable.WriteFile(disk, filepath.Join(archivedData, checkpointDir, "checkpoint.json"), later))
+	n := a.open(disk)
+	testutil.Eventually(t, "the checkpoint is removed", func() bool { return !hasCheckpoint(disk, archivedData) })
+	testutil.Must(t, n.Close())
 }

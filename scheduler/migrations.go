@@ -216,8 +216,8 @@ func (s *state) ownersOf(q *queue, e *api.RoutingExample) (owners []*agent) {
 	return owners
 }
 
-// scopesOf returns scopes with tags that all of some agents serve, in ascending order: each of their
-// capabilities, all of them together, and the scopes in which the queue has learned.
+// scopesOf returns scopes with tags that all of some agents serve, in ascending order: each of
+// their capabilities, all of them together, and the scopes in which the queue has learned.
 func scopesOf(q *queue, owners []*agent) []examples.Scope {
 	if len(owners) == 0 {
 		return nil

@@ -10,8 +10,7 @@ import (
 )
 
 // The functions in this file work on a data directory that no store has open. The caller holds its
-// Lock. The parameter others names the files and folders that belong to the state of the directory,
-// besides those of its store.
+// Lock. The parameter others names the parts of the directory's state that are outside its store.
 
 // Preserve copies the state of a data directory to the folder to, which it creates. Unlike
 // Store.Checkpoint, it keeps the files exactly as they are, so the program that wrote them can open

@@ -1,10 +1,12 @@
 package crash
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -35,7 +37,7 @@ func twoReleases(t *testing.T) (previous, next string) {
 
 // TestLongClusterFault47MixedVersions upgrades a cluster node by node under load, downgrades it in
 // the middle, and upgrades it again. No acknowledged write may be lost. Once all nodes have the new
-// version, the old one must refuse to use the data.
+// version, the old one must refuse to use the data, until all nodes are rolled back.
 func TestLongClusterFault47MixedVersions(t *testing.T) {
 	testutil.Long(t)
 	c := emptyCluster(t)
@@ -81,6 +83,37 @@ func TestLongClusterFault47MixedVersions(t *testing.T) {
 	if said := m.process.output.String(); !strings.Contains(said, "newer vectord") {
 		t.Errorf("the old version does not say why it ends:\n%s", said)
 	}
+
+	c.rollBack(next, previous)
+	if got := m.commandVersion(); got != before {
+		t.Errorf("version %d is active after the rollback, want %d", got, before)
+	}
+	p.writeAfterRollback()
+}
+
+// rollBack returns all nodes to their checkpoints, and starts the previous program.
+func (c *cluster) rollBack(next, previous string) {
+	c.t.Helper()
+	own, err := buildServer()
+	testutil.Must(c.t, err)
+
+	for _, m := range c.members {
+		if m.running() {
+			m.terminate()
+		}
+	}
+	for _, m := range c.members {
+		rollback := exec.CommandContext(c.t.Context(), cmp.Or(next, own), "rollback", "--data-dir", m.dir, "--accept-loss")
+		if said, err := rollback.CombinedOutput(); err != nil {
+			c.t.Fatalf("roll back node %d: %v\n%s", m.number, err, said)
+		}
+		m.binary, m.flags = previous, nil
+		m.launch(true)
+	}
+	for _, m := range c.members {
+		m.process.waitReady(c.t)
+	}
+	c.whole()
 }
 
 const placedCollection = "placed"
@@ -136,18 +169,38 @@ func (p *placedWriter) finish() {
 	t := p.c.t
 	t.Helper()
 	p.stop()
+	p.expectPoints(p.written)
+	t.Logf("%d points written to a distributed collection without an error", p.written)
+}
+
+// writeAfterRollback checks that the earlier points are there, and that all nodes get a new one.
+func (p *placedWriter) writeAfterRollback() {
+	first := p.c.members[0]
+	kept := first.countPlaced()
+	if kept == 0 || kept >= p.written {
+		p.c.t.Errorf("%d of %d points are left, want those from before the upgrade", kept, p.written)
+	}
+
+	point := object{"id": 0, "vector": vectorOf(0, 1)}
+	first.insist(http.MethodPut, "/collections/"+placedCollection+"/points?wait=true", object{"points": []object{point}}, nil)
+	p.expectPoints(kept + 1)
+}
+
+func (p *placedWriter) expectPoints(want int) {
+	p.c.t.Helper()
 	for _, m := range p.c.members {
-		var found struct {
-			Count int `json:"count"`
-		}
-		m.insist(http.MethodPost, "/collections/"+placedCollection+"/points/count"+linearizableRead,
-			object{"exact": true}, &found)
-		if found.Count != p.written {
-			t.Errorf("node %d counts %d points of the %d that were written to a distributed collection",
-				m.number, found.Count, p.written)
+		if got := m.countPlaced(); got != want {
+			p.c.t.Errorf("node %d counts %d points in a distributed collection, want %d", m.number, got, want)
 		}
 	}
-	t.Logf("%d points written to a distributed collection without an error", p.written)
+}
+
+func (m *member) countPlaced() int {
+	var found struct {
+		Count int `json:"count"`
+	}
+	m.insist(http.MethodPost, "/collections/"+placedCollection+"/points/count"+linearizableRead, object{"exact": true}, &found)
+	return found.Count
 }
 
 // commandVersion returns the node's active version of commands.

@@ -3,8 +3,8 @@
 // A migration belongs to a version of the log's commands (see package logversion). It runs when a
 // log activates this version, and its changes are part of the same commit. So it runs once, a crash
 // leaves all of it or nothing, and all replicas run it at the same entry. That holds for every log:
-// of a server, a cluster, a shard, a team, and a restored backup. A ledger never changes its version,
-// so decoders must keep reading its data.
+// of a server, a cluster, a shard, a team, and a restored backup. A ledger never changes its
+// version, so decoders must keep reading its data.
 //
 // Like any command, a migration must be deterministic, and its changes must fit in memory. It must
 // accept data that it has migrated already, because a salvage may lose the version. A change of
