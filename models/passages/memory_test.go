@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/reqctx"
+	"github.com/vectord/vectord/internal/testutil"
 )
 
 // highWater is a budget that notes the most that was reserved.
@@ -49,6 +50,7 @@ func peakOf(f func()) int {
 
 // TestLongMemoryIsReserved splits texts that consist of the smallest parts of their formats.
 func TestLongMemoryIsReserved(t *testing.T) {
+	testutil.Long(t)
 	defer debug.SetGCPercent(debug.SetGCPercent(5))
 	const size, slack = 768 << 10, 3 << 20 // a collection counts as live what is allocated meanwhile
 	f := func(name, first, repeated string) {
