@@ -230,6 +230,7 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 	o := replica.Options{Dir: c.DataDir, FS: c.FS, Logger: c.Logger, Fatal: c.Fatal, Engine: db, Ledger: member,
 		Coordinator: coordinator, Clock: clock.Alone(c.machineClock), LogMetrics: metrics}
 	if member != nil {
+		o.Engine.Now = c.machineClock
 		n.flags = flags.NewOwnManager(set, openFlagFile(filepath.Join(c.DataDir, ledgerDir, flagsFile), set, c.Logger))
 		n.replica, err = replica.Open(o)
 		return err

@@ -50,7 +50,7 @@ type Options struct {
 	Fatal        func(error) // as in raftgroup.Options
 	Clock        *clock.Node // nil: the machine's clock
 	// Engine configures the DB. The function Open sets its fields Logger, Replicated, Untrusted,
-	// Now, ExpiredBy, TaskBytes and Migrate.
+	// TaskBytes and Migrate. Outside a ledger, it also sets Now and ExpiredBy.
 	Engine engine.Options
 	// Coordinator is set for the node's main replica, and nil for those of shards and teams.
 	Coordinator *engine.CoordinatorOptions
