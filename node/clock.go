@@ -14,7 +14,7 @@ func (n *Node) Now() time.Time {
 	if n.cluster != nil && n.cluster.Clock().Agreed() {
 		return n.cluster.Clock().Now()
 	}
-	return time.Now()
+	return n.machineClock()
 }
 
 // RepairTime takes every log whose time is in the future back to the present. It returns the number

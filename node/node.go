@@ -108,6 +108,7 @@ type Node struct {
 	purger   *Purger // nil for a member of a ledger
 	// checkpointer keeps the data from before an upgrade.
 	checkpointer *checkpointer
+	machineClock func() time.Time
 	// endChecks stops the goroutines of startChecks; nil: they have not started.
 	endChecks func()
 	// cluster holds the parts that only members of a cluster have; nil: the node is on its own.
@@ -134,10 +135,13 @@ func Open(c Config) (*Node, error) {
 		c.SnapshotDir = filepath.Join(c.DataDir, snapshotDir)
 	}
 
-	n := &Node{checkpointer: newCheckpointer(c.FS, c.DataDir, c.Logger)}
+	n := &Node{checkpointer: newCheckpointer(c.FS, c.DataDir, c.Logger), machineClock: time.Now}
+	if c.machineClock != nil {
+		n.machineClock = c.machineClock
+	}
 	c.newestVersion = cmp.Or(c.newestVersion, newestVersion)
 	if !c.SkipCheckpoint {
-		if err := n.checkpointer.keep(c.newestVersion, clock.Alone(c.machineClock).Now()); err != nil {
+		if err := n.checkpointer.keep(c.newestVersion, n.machineClock()); err != nil {
 			return nil, err
 		}
 	}
