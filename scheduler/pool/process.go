@@ -2,6 +2,7 @@ package pool
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // Bounds of what a process writes, and names.
@@ -138,7 +140,8 @@ func (s *Supervisor) startProcess(d *Definition, agent string) (*process, error)
 	logged := make(chan struct{})
 	go func() {
 		defer close(logged)
-		logLines(stderr, s.options.Logger.With("pool", d.Name, "agent", agent))
+		logger := s.options.Logger.With("pool", d.Name, "agent", agent)
+		service.Keep(s.ctx, logger, func(context.Context) { logLines(stderr, logger) })
 	}()
 	go func() {
 		awaitEnd(cmd)

@@ -22,6 +22,7 @@ import (
 	sdk "github.com/modelcontextprotocol/go-sdk/mcp"
 
 	"github.com/vectord/vectord/internal/redirect"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // MaxMessageBytes limits one message over stdin.
@@ -191,7 +192,8 @@ func (b *bridging) take(ctx context.Context, line []byte) {
 		b.mu.Unlock()
 	}
 	pass := func() {
-		if err := b.answer(ctx, &m, line); err != nil && ctx.Err() == nil {
+		err := service.Try(b.Logger, func() error { return b.answer(ctx, &m, line) })
+		if err != nil && ctx.Err() == nil {
 			b.fail(&m, err)
 		}
 		cancel()

@@ -206,9 +206,11 @@ func (sc shardClient) leader(ctx context.Context) (uint64, bool) {
 	var asked sync.WaitGroup
 	for _, node := range nodes {
 		asked.Go(func() {
-			if _, err := sc.manager.members(ctx, node, sc.placement.Shard); err == nil {
-				leads <- node
-			}
+			service.Do(sc.manager.o.Logger, func() {
+				if _, err := sc.manager.members(ctx, node, sc.placement.Shard); err == nil {
+					leads <- node
+				}
+			})
 		})
 	}
 	go func() {

@@ -148,10 +148,13 @@ func (o otherSnapshots) askAll(call snapshotCall, more func(snapshotAnswer) bool
 	for _, node := range others {
 		go func() {
 			var response snapshotResponse
-			reply, err := m.transport.Call(ctx, transport.At(node.ID, node.Address), methodSnapshots, body)
-			if err == nil {
-				err = decode(reply, &response)
-			}
+			err := service.Try(m.logger, func() error {
+				reply, err := m.transport.Call(ctx, transport.At(node.ID, node.Address), methodSnapshots, body)
+				if err != nil {
+					return err
+				}
+				return decode(reply, &response)
+			})
 			answers <- snapshotAnswer{response, node, err}
 		}()
 	}
