@@ -196,7 +196,7 @@ func TestSpreadingRepeatsNoCheck(t *testing.T) {
 	eachOnce(t, 14, numbersIn(t, c.base.engine))
 }
 
-// failingAfterLog calls a function after the second command that it gets.
+// failingAfterLog calls a function after the first command that it gets.
 type failingAfterLog struct {
 	Log
 	commands atomic.Int32
@@ -205,7 +205,7 @@ type failingAfterLog struct {
 
 func (l *failingAfterLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	result, err := l.Log.Propose(ctx, group, command)
-	if ctx.Value(overtakenKey{}) != nil && l.commands.Add(1) == 2 {
+	if ctx.Value(overtakenKey{}) != nil && l.commands.Add(1) == 1 {
 		l.fail()
 	}
 	return result, err

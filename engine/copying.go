@@ -205,7 +205,9 @@ func (a *Applier) take(p *logentry.MigrationBatch) (value any, err error) {
 		return partlyTaken{got.Last, done}, a.putCopied(p.From, got)
 	}
 	for _, r := range p.Records {
-		a.putRecord(col, w.shard.Group, r.Key, storage.IdempotencyRecord{Time: r.Time, Fingerprint: r.Fingerprint, Result: r.Result})
+		if err := a.takeRecord(col, w.shard.Group, r); err != nil {
+			return got, err
+		}
 	}
 	for _, s := range p.Sources {
 		if err := a.putSource(s.Log, source{Last: s.Last, Index: a.entry.Index}); err != nil {
@@ -232,21 +234,32 @@ func (db *DB) loadCopied(shard string, value []byte) error {
 }
 
 // IdempotencyRecords returns the idempotency records with the given keys. Where there is none, the
-// result has the zero value, whose time is 0.
+// result has the zero value.
 func (db *DB) IdempotencyRecords(_ context.Context, collection string, keys [][16]byte) ([]logentry.IdempotencyRecord, error) {
 	col, err := db.catalog.Resolve(collection)
 	if err != nil {
 		return nil, err
 	}
+
 	found := make([]logentry.IdempotencyRecord, len(keys))
 	for i, key := range keys {
-		r, ok, err := db.store.IdempotencyRecord(col.Shards[0].Group, key)
-		if err != nil {
+		if found[i], err = db.idempotencyRecord(col, 0, key); err != nil {
 			return nil, err
 		}
-		if ok {
-			found[i] = logentry.IdempotencyRecord{Key: key, Time: r.Time, Fingerprint: r.Fingerprint, Result: r.Result}
-		}
+	}
+	return found, nil
+}
+
+// idempotencyRecord implements mainDB.
+func (db *DB) idempotencyRecord(col *catalog.Collection, shardIndex int, key [16]byte) (found logentry.IdempotencyRecord, err error) {
+	r, ok, err := db.store.IdempotencyRecord(col.Shards[shardIndex].Group, key)
+	switch {
+	case err != nil:
+		return found, err
+	case ok:
+		return logentry.IdempotencyRecord{Key: key, Time: r.Time, Fingerprint: r.Fingerprint, Result: r.Result}, nil
+	case db.spread(col): // only the new shards have the records
+		return found, catalog.ErrStale()
 	}
 	return found, nil
 }

@@ -271,6 +271,12 @@ func (db *DB) ready() error {
 
 func (db *DB) followsLeader() bool { return db.replicated && !db.untrusted }
 
+// isLedger implements mainDB.
+func (db *DB) isLedger() bool { return db.untrusted }
+
+// commandBytes implements mainDB.
+func (db *DB) commandBytes() int { return db.process.CommandBytes }
+
 func (db *DB) placementsChanged() <-chan struct{} { return db.placements.next() }
 
 // Close ends background work and saves the graphs and word indexes that have changed. The

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -32,6 +33,8 @@ type cluster struct {
 	base *fieldBench
 	// commandBytes is the limit of the DBs that are created from now on; 0: the usual one.
 	commandBytes int
+	// version is that of the logs of the DBs that are created from now on; 0: the newest.
+	version uint32
 
 	mu     sync.Mutex // guards the fields below
 	shards map[uint32]*fieldBench
@@ -51,6 +54,11 @@ func (c *cluster) bench() *fieldBench { return c.startDB(false) }
 // startDB starts a main DB or the DB of a shard.
 func (c *cluster) startDB(ofShard bool) *fieldBench {
 	b := &fieldBench{replica: newLimitedReplica(c.t, c.commandBytes)}
+	if c.version != 0 {
+		b.storeVersion(c.version)
+		b.must(b.db.version.set(c.version))
+		b.db.version.migrate = func(a *Applier, _, _ uint32) error { return a.BeginReceipts() }
+	}
 	b.ofShard, b.db.catalog.OfShard, b.db.reader.RecordsModels = ofShard, ofShard, !ofShard
 	// The log of the tests begins at time 0, and idempotency records of replaced shards are only read
 	// for a day.
@@ -106,6 +114,11 @@ func (c *cluster) setDown(shard uint32, down bool) {
 	c.down[shard] = down
 }
 
+// partOf returns the part of a write without receipts that gives a shard one operation.
+func partOf(op api.Operation) Part {
+	return Part{Numbered: commands.InOrder(0, []api.Operation{op}), ByFilter: op.Filter != nil}
+}
+
 // deadShard is an unreachable shard.
 type deadShard struct{}
 
@@ -121,12 +134,7 @@ func (deadShard) CollectionInfo(string) (api.CollectionInfo, error) {
 func (deadShard) ModelSwitches(context.Context, string) (ModelSwitches, error) {
 	return ModelSwitches{}, errDead
 }
-func (deadShard) Write(context.Context, string, []api.Operation, api.WriteOptions) ([]api.UpdateResult, error) {
-	return nil, errDead
-}
-func (deadShard) WritePrepared(context.Context, string, PreparedWrite) (int, error) {
-	return 0, errDead
-}
+func (deadShard) Write(context.Context, string, Part) (Written, error) { return Written{}, errDead }
 func (deadShard) Duplicates(context.Context, string, DuplicatesRequest) ([][]Duplicate, error) {
 	return nil, errDead
 }
@@ -158,9 +166,6 @@ func (deadShard) SearchMemories(context.Context, string, api.MemoryQuery) ([]bac
 }
 func (deadShard) Evidence(context.Context, string, EvidenceRequest) (Findings, error) {
 	return Findings{}, errDead
-}
-func (deadShard) DeleteMatching(context.Context, string, *api.Filter) (int, error) {
-	return 0, errDead
 }
 func (deadShard) Receive(context.Context, logentry.Delivery) (logentry.Delivered, error) {
 	return logentry.Delivered{}, errDead
@@ -678,7 +683,7 @@ func TestPlaceAlone(t *testing.T) {
 	point := api.Point{ID: api.NumberID(1), Vectors: api.Vectors{{Name: "later", Vector: sparse}}}
 	write := func(kind api.OperationKind) {
 		t.Helper()
-		if _, err := shard.Write(ctx, "c", []api.Operation{{Kind: kind, Points: []api.Point{point}}}, api.WriteOptions{}); err != nil {
+		if _, err := shard.Write(ctx, "c", partOf(api.Operation{Kind: kind, Points: []api.Point{point}})); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -1149,12 +1154,12 @@ type leavingShard struct {
 	leave func()
 }
 
-func (s leavingShard) WritePrepared(ctx context.Context, name string, w PreparedWrite) (int, error) {
+func (s leavingShard) Write(ctx context.Context, name string, part Part) (Written, error) {
 	s.leave()
 	if err := ctx.Err(); err != nil {
-		return 0, err
+		return Written{}, err
 	}
-	return s.ShardClient.WritePrepared(ctx, name, w)
+	return s.ShardClient.Write(ctx, name, part)
 }
 
 // TestForgetOutlivesItsCaller lets the caller leave when the first shard gets its part.

@@ -35,20 +35,11 @@ type fanout struct {
 // writeTo begins a write to a collection or a view.
 func (f *fanout) writeTo(c *catalog.Collection, r writeRequest) collectionWrite {
 	r.key, r.switches = c.IdempotencyKey(r.key), len(c.Switches.Names)
+	w := &runningWrite{fanout: f, collection: c, writeRequest: r}
 	if c.Shared() {
-		return &tenantWrite{collectionWrite: f.writeToShards(c, r), fanout: f, view: c}
+		return &tenantWrite{collectionWrite: w, fanout: f, view: c}
 	}
-	return f.writeToShards(c, r)
-}
-
-func (f *fanout) writeToShards(c *catalog.Collection, r writeRequest) collectionWrite {
-	if c.Distributed {
-		return &distributedWrite{fanout: f, collection: c, writeRequest: r}
-	}
-	if f.shards == nil {
-		return f.db.beginWrite(c, r, nil)
-	}
-	return f.db.beginWrite(c, r, f)
+	return w
 }
 
 // proposeCollection creates a collection. If the collection is distributed, it chooses the nodes

@@ -28,10 +28,10 @@ type fieldLog struct {
 }
 
 func (l *fieldLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	if err := takeCommand(ctx); err != nil {
-		return logentry.Result{}, err
-	}
+	return intercepted(ctx, command, func() (logentry.Result, error) { return l.apply(group, command) })
+}
 
+func (l *fieldLog) apply(group uint32, command []byte) (logentry.Result, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {

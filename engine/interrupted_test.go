@@ -4,40 +4,55 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/effect"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
 var errNotAccepted = effect.NotAccepted("the test refuses it")
 
-// allowance is how many more commands all fieldLogs together accept from one request. A cutLog
-// counts for only one log, and also counts the commands of background work.
-type allowance struct {
-	left    atomic.Int64
-	refusal error
+// proposeFunc proposes one command.
+type proposeFunc func() (logentry.Result, error)
+
+// interceptor gets the commands of one request in all fieldLogs, one at a time.
+type interceptor struct {
+	mu        sync.Mutex // is held during a call of intercept
+	commands  int        // so far
+	intercept func(earlier int, command []byte, propose proposeFunc) (logentry.Result, error)
 }
 
-type allowanceKey struct{}
+type interceptorKey struct{}
+
+// intercepting returns a context whose commands go through a function.
+func intercepting(ctx context.Context, intercept func(int, []byte, proposeFunc) (logentry.Result, error)) context.Context {
+	return context.WithValue(ctx, interceptorKey{}, &interceptor{intercept: intercept})
+}
+
+func intercepted(ctx context.Context, command []byte, propose proposeFunc) (logentry.Result, error) {
+	i, ok := ctx.Value(interceptorKey{}).(*interceptor)
+	if !ok {
+		return propose()
+	}
+
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.commands++
+	return i.intercept(i.commands-1, command, propose)
+}
 
 // allowing returns a context whose commands get the refusal, except for the first ones.
 func allowing(ctx context.Context, commands int, refusal error) context.Context {
-	a := &allowance{refusal: refusal}
-	a.left.Store(int64(commands))
-	return context.WithValue(ctx, allowanceKey{}, a)
-}
-
-// takeCommand returns the refusal if ctx comes from allowing, and has used up its commands.
-func takeCommand(ctx context.Context) error {
-	a, limited := ctx.Value(allowanceKey{}).(*allowance)
-	if limited && a.left.Add(-1) < 0 {
-		return a.refusal
-	}
-	return nil
+	return intercepting(ctx, func(earlier int, _ []byte, propose proposeFunc) (logentry.Result, error) {
+		if earlier >= commands {
+			return logentry.Result{}, refusal
+		}
+		return propose()
+	})
 }
 
 // manyMemories returns one memory for each of n users. The ids begin at firstID.

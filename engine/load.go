@@ -27,6 +27,10 @@ func (db *DB) load() error {
 			err = json.Unmarshal(value, &db.catalog.Next)
 		case key == catalog.MetaVersion:
 			return db.loadVersion(value)
+		case key == catalog.MetaReceiptsSince:
+			var since int64
+			err = json.Unmarshal(value, &since)
+			db.version.receiptsSince.Store(since)
 		case key == catalog.MetaTime: // for the owner of the DB
 		case key == catalog.MetaLog:
 			err = json.Unmarshal(value, &db.logID)

@@ -157,8 +157,13 @@ func (co *Coordinator) storeMemories(ctx context.Context, col *catalog.Collectio
 	}
 
 	if refusal := co.embedMemories(ctx, w, upsert); refusal != nil { // see acceptWrite
-		done, err := w.Completed(ctx, writers)
-		return w.Results, firstOutcome(refusal, done, err)
+		planned, done, err := w.Progress(ctx, writers)
+		if done || !planned || !isLimit(refusal) {
+			return w.Results, firstOutcome(refusal, done, err)
+		}
+		if err := co.embedMemories(admitted(ctx), w, upsert); err != nil {
+			return nil, err
+		}
 	}
 
 	err = w.Store(ctx, writers)

@@ -235,7 +235,7 @@ func (b *interrupted) repeat() []api.MemoryResult {
 // record returns the idempotency record of the write, or nil.
 func (b *interrupted) record() []byte {
 	col := b.collection()
-	record, _, err := b.db.store.IdempotencyRecord(col.Shards[0].Group, commands.RecordKey(col.ID, "k"))
+	record, _, err := b.db.store.IdempotencyRecord(col.Shards[0].Group, commands.ReceiptKeyOf("k"))
 	b.must(err)
 	return record.Result
 }

@@ -23,6 +23,19 @@ func StoredVersion(rows storage.Reader) (version uint32, err error) {
 	return version, err
 }
 
+// BeginReceipts notes when the shards of a log begin to keep receipts. The records from before cannot
+// be converted, because only their requests tell what they mean. So writes look for them until they
+// have expired (see former.go).
+func (a *Applier) BeginReceipts() error {
+	since := &a.db.version.receiptsSince
+	if since.Load() == 0 { // a new log
+		return nil
+	}
+
+	since.Store(a.entry.Time)
+	return a.putMeta(catalog.MetaReceiptsSince, a.entry.Time)
+}
+
 // CheckAge returns logversion.TooOld if the main store of a node has a catalog from before the
 // release candidate. The stores of shards and teams get their version and collections from the main
 // one, so they need no check.

@@ -60,7 +60,7 @@ func TestDBServesAShardWithoutCoordinator(t *testing.T) {
 	if err := db.Follow(t.Context(), d); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := db.Write(t.Context(), "c", []api.Operation{pointsTo(5)}, api.WriteOptions{}); err != nil {
+	if _, err := db.Write(t.Context(), "c", partOf(pointsTo(5))); err != nil {
 		t.Fatal(err)
 	}
 	hits, err := db.Search(t.Context(), "c", api.Query{Nearest: &api.Example{Vector: api.Dense([]float32{1})}, Limit: 1})

@@ -154,6 +154,21 @@ func errPending() error {
 		"the write by filter was accepted and continues in the background: pending_writes in the collection's info shows its progress")
 }
 
+// awaitAccepted implements mainDB.
+func (db *DB) awaitAccepted(ctx context.Context, collection uint32, id uint64) error {
+	if db.untrusted { // a ledger has no pending writes
+		return nil
+	}
+	if db.replicated { // another node may have proposed the write
+		if _, err := db.log.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+
+	_, err := db.awaitPending(ctx, collection, id)
+	return err
+}
+
 // awaitPending is AwaitWrites for writes that this DB has applied. It also returns how many points
 // the write with the id has changed.
 func (db *DB) awaitPending(ctx context.Context, collection uint32, id uint64) (done int, err error) {
@@ -196,10 +211,27 @@ func (p *pendingWrites) publish(ended []endedWrite) {
 // filteredWrite applies a write by filter to all shards at once if it fits in the command.
 // Otherwise the write becomes pending.
 func (a *Applier) filteredWrite(w *commands.FilteredWrite) (value any, refusal, err error) {
-	col, earlier, refusal, err := a.target(&w.Write)
-	if earlier.repeated || refusal != nil || err != nil {
-		return earlier, refusal, err
+	col, refusal, err := a.target(&w.Write)
+	if refusal != nil || err != nil {
+		return written{}, refusal, err
 	}
+	earlier, refusal, err := a.earlier(&w.Write)
+	if refusal != nil || err != nil {
+		return earlier.result(), refusal, err
+	}
+
+	q := w.Request
+	if earlier.ended || q != nil && earlier.receipt.Next(q.Slice) >= q.Next {
+		// The other attempt may still be pending. Its id is known only if no later step has followed.
+		result := earlier.result()
+		result.pending = []uint64{result.index, 0}
+		return result, nil, nil
+	}
+	if q != nil { // replaced shards may have applied it to their points
+		op := &w.Operations[0]
+		op.Filter = schema.Both(op.Filter, earlier.receipt.LeftFilter(q.Next.Step()-1))
+	}
+
 	var result written
 	if w.Resolved {
 		if result.deleted, refusal, err = a.writeResolved(col, w.Operations); err != nil {
@@ -211,12 +243,15 @@ func (a *Applier) filteredWrite(w *commands.FilteredWrite) (value any, refusal, 
 		if refusal, err = a.beginPending(col, *w); refusal != nil || err != nil {
 			return nil, refusal, err
 		}
-		result.pending = true
+		result.pending = []uint64{a.entry.Index}
 	}
+
+	result.changed = refusal == nil
 	for _, s := range col.Shards {
-		a.record(col, s.Group, &w.Write, refusal)
+		a.recordFormer(col, s.Group, &w.Write, refusal)
 		a.setApplied(s.Group) // all groups of this DB share one log
 	}
+	a.recordReceipt(col, &w.Write, earlier, &result, refusal)
 	return result, refusal, nil
 }
 
@@ -239,7 +274,7 @@ func (a *Applier) writeResolved(col *catalog.Collection, ops []api.Operation) (d
 func (a *Applier) beginPending(col *catalog.Collection, w commands.FilteredWrite) (refusal, err error) {
 	op := w.Operations[0]
 	op.IDs = nil
-	w.Operations, w.Resolved = []api.Operation{op}, false
+	w.Operations, w.Resolved, w.Request = []api.Operation{op}, false, nil
 	stored := storedWrite{Index: a.entry.Index, Time: a.entry.Time, Collection: col.Meta()}
 	stored.Collection.Config.Metadata = nil
 	if stored.Command, err = w.Append(nil); err != nil {
@@ -286,11 +321,11 @@ func (w *storedWrite) compile(shapes *schema.Shapes) (*shard.Pending, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, body, err := commands.Split(w.Command)
+	kind, body, err := commands.Split(w.Command)
 	if err != nil {
 		return nil, err
 	}
-	command, err := commands.DecodeFilteredWrite(body)
+	command, err := commands.DecodeFilteredWrite(kind, body)
 	if err != nil {
 		return nil, err
 	}

@@ -79,7 +79,7 @@ type ownQuotaCheckKey struct{}
 // checkQuota returns an error if a write to a tenant's view could exceed the tenant's quota. A
 // write that adds nothing is never refused.
 func (co *Coordinator) checkQuota(ctx context.Context, view *catalog.Collection, ops []api.Operation) error {
-	if !co.hasQuota(ctx, view) || ctx.Value(ownQuotaCheckKey{}) != nil {
+	if !co.hasQuota(ctx, view) || isAdmitted(ctx) || ctx.Value(ownQuotaCheckKey{}) != nil {
 		return nil
 	}
 

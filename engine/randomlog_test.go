@@ -347,10 +347,23 @@ func (l *randomLog) writeTo(c *catalog.Collection, s *shard.Shard) commands.Writ
 		w.RecordKey, w.Fingerprint = commands.RecordKey(1, fmt.Sprint(l.rng.IntN(recordKeys))), l.rng.Uint64N(2)
 		w.Result = oneOf(l, nil, []byte("result"))
 	}
+	if l.rng.IntN(3) == 0 {
+		w.Request = &commands.Request{Key: l.receiptKey(), Fingerprint: l.rng.Uint64N(2), Progress: l.progress(),
+			Temporary: l.rng.IntN(2) == 0, Final: l.rng.IntN(4) == 0}
+	}
 	return w
 }
 
-// write adds a write of any of the three kinds that name their points.
+func (l *randomLog) receiptKey() commands.ReceiptKey {
+	return commands.ReceiptKeyOf(fmt.Sprint(l.rng.IntN(recordKeys)))
+}
+
+func (l *randomLog) progress() commands.Progress {
+	shards := 1 + l.rng.IntN(3)
+	return commands.Progress{Slice: commands.SliceOf(l.rng.IntN(shards), shards), Next: commands.StartOf(1 + l.rng.IntN(3))}
+}
+
+// write adds a write of any of the kinds that name their points.
 func (l *randomLog) write(c *catalog.Collection) {
 	s := oneOf(l, c.Shards...)
 	w := l.writeTo(c, s)
@@ -376,6 +389,7 @@ func (l *randomLog) write(c *catalog.Collection) {
 		}
 		w.Operations = append(w.Operations, op)
 	}
+	w.Numbers = commands.InOrder(l.rng.IntN(3), w.Operations).Numbers
 	command, err := w.Append(nil)
 	l.add(s.Group, command, err)
 }
@@ -471,6 +485,11 @@ func (l *randomLog) ofShard(n int) {
 			if rng.IntN(3) == 0 {
 				p.Records = []logentry.IdempotencyRecord{{Key: commands.RecordKey(1, fmt.Sprint(rng.IntN(recordKeys))),
 					Time: int64(len(l.entries)) * entryMillis, Fingerprint: rng.Uint64N(2)}}
+			}
+			if rng.IntN(2) == 0 {
+				receipt := commands.Receipt{Done: []commands.Progress{l.progress()}}
+				p.Records = append(p.Records, logentry.IdempotencyRecord{Key: l.receiptKey(),
+					Time: int64(len(l.entries)) * entryMillis, Fingerprint: rng.Uint64N(2), Result: receipt.Encode()})
 			}
 			if rng.IntN(5) == 0 {
 				p.After = id() // from a node that has lost the lead

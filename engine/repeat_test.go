@@ -1,10 +1,12 @@
 package engine
 
 import (
+	"context"
 	"reflect"
 	"testing"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -134,5 +136,44 @@ func TestOperationIDIsTheVersion(t *testing.T) {
 				t.Errorf("%+v: the %s attempt gets the id %d, and the version is %d", l, attempt, results[0].OperationID, hits[0].Version)
 			}
 		}
+	}
+}
+
+func homeShard(key string, shards int) int { return commands.ReceiptKeyOf(key).Home(shards) }
+
+// TestRepetitionPassesTheLimitThatItHasReached cuts writes whose first commands fill the collection.
+func TestRepetitionPassesTheLimitThatItHasReached(t *testing.T) {
+	t.Parallel()
+	f := func(shards int, distributed bool, write func(context.Context, *Coordinator, api.WriteOptions) error) {
+		t.Helper()
+		co := newInterruptedEngine(t, shards, distributed) // with 12 points
+		limit := api.CollectionUpdate{StrictMode: []byte(`{"enabled":true,"max_points_count":13}`)}
+		testutil.Must(t, co.UpdateCollection(t.Context(), "c", limit))
+
+		keyed := api.WriteOptions{IdempotencyKey: "k"}
+		if err := write(allowing(t.Context(), 3, errNotAccepted), co, keyed); api.EffectOf(err) != api.EffectUnknown {
+			t.Fatalf("the first attempt ends with %v, want an unknown effect", err)
+		}
+		if err := write(t.Context(), co, api.WriteOptions{IdempotencyKey: "other"}); api.KindOf(err) != api.KindLimited {
+			t.Errorf("a new write gets %v, want a limit", err)
+		}
+
+		testutil.Must(t, write(t.Context(), co, keyed))
+		if n, err := co.Count(t.Context(), "c", api.CountRequest{}); n != 112 {
+			t.Errorf("got %d points, want 112: %v", n, err)
+		}
+	}
+
+	points := func(ctx context.Context, co *Coordinator, o api.WriteOptions) error {
+		op := upsertFirst(200, `{"text":"some words, so that the write needs more commands"}`)
+		op.Points = op.Points[100:]
+		return testutil.ErrOf(co.Write(ctx, "c", []api.Operation{op}, o))
+	}
+	memories := func(ctx context.Context, co *Coordinator, o api.WriteOptions) error {
+		return testutil.ErrOf(co.StoreMemories(ctx, "c", manyMemories(100, 100), nil, o))
+	}
+	for _, distributed := range []bool{false, true} {
+		f(1, distributed, points)
+		f(2, distributed, memories)
 	}
 }

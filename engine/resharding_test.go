@@ -533,8 +533,7 @@ type sealedLog struct {
 }
 
 func (l *sealedLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
-	if kind := commands.Kind(command[1]); kind == commands.KindWrite || kind == commands.KindWriteWithProgress ||
-		kind == commands.KindFilteredWrite {
+	if kind := commands.Kind(command[1]); kind == commands.KindNumberedWrite || kind == commands.KindNumberedFilter {
 		if l.writes--; l.writes == 0 {
 			l.before()
 			defer l.after()

@@ -134,7 +134,7 @@ func TestRestoresFinishPendingWrites(t *testing.T) {
 				continue
 			}
 			for _, s := range c.shards { // the Coordinator would wait for the end
-				b.must(testutil.ErrOf(s.db.Write(ctx, "c", []api.Operation{op}, api.WriteOptions{NoWait: true})))
+				b.must(testutil.ErrOf(s.db.Write(ctx, "c", partOf(op))))
 			}
 		}
 		if info, err := b.engine.CollectionInfo("c"); len(info.PendingWrites) == 0 {

@@ -6,12 +6,12 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 	"github.com/vectord/vectord/engine/internal/commands"
-	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/effect"
+	"github.com/vectord/vectord/internal/reqctx"
 )
 
 // ShardClient calls the DB of a shard, on this node or another one.
@@ -22,68 +22,49 @@ type ShardClient = query.ShardClient
 // enforced strict mode, and tries again if they return ErrShardReplaced.
 var _ ShardClient = (*DB)(nil)
 
-// proposalTo begins a write to a collection whose shards are in this DB.
-func (db *DB) proposalTo(name string) (*proposal, error) {
+// Write applies a part of a write to the only shard of a collection.
+func (db *DB) Write(ctx context.Context, name string, part Part) (Written, error) {
 	col, err := db.catalog.Resolve(name)
 	if err != nil {
-		return nil, err
+		return Written{}, err
 	}
 	if col.Sealed() { // before any text is embedded
-		return nil, catalog.ErrStale()
+		return Written{}, catalog.ErrStale()
 	}
-	return &proposal{db: db, collection: col, writeRequest: writeRequest{switches: len(col.Switches.Names)}}, col.Undivided("write")
-}
+	if err := col.Undivided("write"); err != nil {
+		return Written{}, err
+	}
+	if err := db.preparePart(ctx, col, &part); err != nil {
+		return Written{}, err
+	}
 
-// Write is like Coordinator.Write.
-func (db *DB) Write(ctx context.Context, name string, ops []api.Operation,
-	o api.WriteOptions) ([]api.UpdateResult, error) {
-	p, err := db.proposalTo(name)
-	if err != nil {
-		return nil, err
-	}
-	p.key = o.IdempotencyKey
-	if p.fingerprint, err = fingerprint(ops, o); err != nil {
-		return nil, err
-	}
-	refusal := checkOperations(db.models, p.collection, ops)
-	if refusal == nil {
-		refusal = db.admitWrite(ctx, p.collection, ops)
-	}
-	return effect.Whole(ctx, func(ctx context.Context) ([]api.UpdateResult, error) {
-		return runWrite(ctx, p, db.models, p.collection, ops, o, refusal)
+	return effect.Whole(ctx, func(ctx context.Context) (Written, error) {
+		sending := ctx
+		if part.ByFilter { // the other shards get the same write
+			var cancel context.CancelFunc
+			sending, cancel = reqctx.Linger(ctx)
+			defer cancel()
+		}
+		return db.writePart(sending, ctx, col, 0, part)
 	})
 }
 
-// PreparedWrite is the argument of WritePrepared.
-type PreparedWrite = query.PreparedWrite
+// preparePart checks that the shard can take a part, and embeds its texts.
+func (db *DB) preparePart(ctx context.Context, col *catalog.Collection, part *Part) error {
+	// Of prepared operations, only new points need room. The others finish a write that was admitted,
+	// or count the uses of memories, which reads do.
+	if part.Prepared || part.Counted {
+		return db.admitWrite(ctx, col, commands.UpsertsFirst(part.Operations)[0])
+	}
 
-// WritePrepared applies operations that a Coordinator has checked and prepared. It returns how many
-// points they have deleted. Only new points need room: the other operations finish a write that was
-// admitted, or count the uses of memories, which reads do.
-func (db *DB) WritePrepared(ctx context.Context, name string, w PreparedWrite) (deleted int, err error) {
-	p, err := db.proposalTo(name)
-	if err != nil {
-		return 0, err
+	if err := checkOperations(db.models, col, part.Operations); err != nil {
+		return err
 	}
-	p.writeRequest = writeRequest{key: w.Key, fingerprint: w.Fingerprint, switches: w.Switches}
-	if _, done, err := p.RecordedResult(ctx); done || err != nil {
-		return 0, err
+	if err := db.admitWrite(ctx, col, part.Operations); err != nil {
+		return err
 	}
-	if err := db.admitWrite(ctx, p.collection, commands.UpsertsFirst(w.Operations)[0]); err != nil {
-		return 0, err
-	}
-	return effect.Whole(ctx, func(ctx context.Context) (int, error) {
-		return p.Commit(ctx, memories.Changes{Steps: [][]api.Operation{w.Operations}, Result: w.Result})
-	})
-}
-
-// DeleteMatching deletes the points that match a filter, and returns their number.
-func (db *DB) DeleteMatching(ctx context.Context, name string, f *api.Filter) (deleted int, err error) {
-	p, err := db.proposalTo(name)
-	if err != nil {
-		return 0, err
-	}
-	return p.DeleteMatching(ctx, f)
+	part.Switches = len(col.Switches.Names)
+	return prepareVectors(ctx, db.reader, col, part.Operations)
 }
 
 // AwaitWrites is like Coordinator.AwaitWrites.
@@ -92,7 +73,7 @@ func (db *DB) AwaitWrites(ctx context.Context, name string, id uint64) error {
 	if err != nil {
 		return err
 	}
-	return (&proposal{db: db, collection: col}).Await(ctx, id)
+	return db.awaitAccepted(ctx, col.ID, id)
 }
 
 // AwaitField reports whether a payload index is still being built. If wait is set, it first waits
@@ -102,7 +83,12 @@ func (db *DB) AwaitField(ctx context.Context, name, field string, wait bool) (pe
 	if err != nil {
 		return false, err
 	}
-	return db.fields.await(ctx, col.ID, field, wait)
+	return db.awaitField(ctx, col.ID, field, wait)
+}
+
+// awaitField implements mainDB.
+func (db *DB) awaitField(ctx context.Context, collection uint32, field string, wait bool) (pending bool, err error) {
+	return db.fields.await(ctx, collection, field, wait)
 }
 
 // CollectionInfo is like Coordinator.CollectionInfo.

@@ -281,7 +281,7 @@ func TestLifeOfShardKeys(t *testing.T) {
 	t.Parallel()
 	b, ctx, a := newKeyedBench(t), t.Context(), tenantKeys[0]
 	b.index("n", api.FieldSchema{Type: api.FieldInteger}, true)
-	late := &proposal{db: b.db, collection: b.collection().View(0)}
+	late := b.engine.fanout.writeTo(b.collection().View(0), writeRequest{})
 	b.must(b.engine.DeleteShardKey(ctx, "c", a))
 	b.must(b.engine.CreateShardKey(ctx, "c", api.NewShardKey{Key: a}))
 	if _, err := late.Run(ctx, []api.Operation{upsertFirst(5, `{}`)}); api.KindOf(err) != api.KindNotFound {

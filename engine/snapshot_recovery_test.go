@@ -228,7 +228,7 @@ func TestRecoveryDropsIdempotencyRecords(t *testing.T) {
 	}
 	old := b.collection()
 	record := func() bool {
-		_, ok, err := b.store.IdempotencyRecord(old.Shards[0].Group, commands.RecordKey(old.ID, "k"))
+		_, ok, err := b.store.IdempotencyRecord(old.Shards[0].Group, commands.ReceiptKeyOf("k"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -46,8 +46,8 @@ type hookedLog struct {
 
 func (l *hookedLog) Propose(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
 	switch commands.Kind(command[1]) {
-	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress,
-		commands.KindFilteredWrite, commands.KindDeliver, commands.KindForward:
+	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress, commands.KindNumberedWrite,
+		commands.KindNumberedFilter, commands.KindFilteredWrite, commands.KindDeliver, commands.KindForward:
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.before--; l.before == -1 {
@@ -398,7 +398,7 @@ func TestSpreadMemoriesAreAsOne(t *testing.T) {
 	changes()
 }
 
-// failingShards refuses all prepared writes after some.
+// failingShards refuses all writes after some.
 type failingShards struct {
 	*cluster
 	left *atomic.Int64
@@ -413,11 +413,11 @@ type failingShard struct {
 	left *atomic.Int64
 }
 
-func (s failingShard) WritePrepared(ctx context.Context, name string, w PreparedWrite) (int, error) {
+func (s failingShard) Write(ctx context.Context, name string, part Part) (Written, error) {
 	if s.left.Add(-1) < 0 {
-		return 0, errDead
+		return Written{}, errDead
 	}
-	return s.ShardClient.WritePrepared(ctx, name, w)
+	return s.ShardClient.Write(ctx, name, part)
 }
 
 // sixUsers returns the same memory for each of six users.

@@ -249,7 +249,7 @@ func (s *staging) write(ctx context.Context, ops []api.Operation) error {
 			if err := db.admitWrite(ctx, col, ops); err != nil {
 				return err
 			}
-			_, err := db.beginWrite(col, writeRequest{}, nil).Commit(ctx, memories.Changes{Steps: [][]api.Operation{ops}})
+			_, err := s.fanout.writeTo(col, writeRequest{}).Commit(ctx, memories.Changes{Steps: [][]api.Operation{ops}})
 			return err
 		})
 	}

@@ -53,7 +53,7 @@ func (co *Coordinator) checkGrowth(ctx context.Context, c *catalog.Collection, o
 	} else if !slices.ContainsFunc(ops, addsPayload) {
 		return nil
 	}
-	if err := co.checkMemory(c); err != nil || cmp.Or(points, vectors, m.MaxPayloadSizeBytes) == nil {
+	if err := co.checkMemory(c); err != nil || isAdmitted(ctx) || cmp.Or(points, vectors, m.MaxPayloadSizeBytes) == nil {
 		return err
 	}
 	below := func(size int64, limit *int64) bool { return limit == nil || size < *limit }

@@ -50,7 +50,7 @@ func (a *Applier) check() error {
 
 func (a *Applier) checkKind(kind commands.Kind, body []byte) error {
 	switch kind {
-	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress:
+	case commands.KindWrite, commands.KindWriteWithResult, commands.KindWriteWithProgress, commands.KindNumberedWrite:
 		w, err := commands.DecodeWrite(kind, body)
 		if err != nil {
 			return err
@@ -162,5 +162,14 @@ func (a *Applier) checkWrite(w *commands.Write) error {
 			return err
 		}
 	}
-	return a.checkShard(w.Collection, w.Shard, nil)
+	if err := a.checkShard(w.Collection, w.Shard, nil); err != nil {
+		return err
+	}
+
+	// With other slices, a receipt could grow without a bound.
+	hasProgress := col != nil && w.Request != nil && w.Request.Next > 0
+	if hasProgress && w.Request.Slice != commands.SliceOf(col.Index(w.Shard), col.Width()) {
+		return fmt.Errorf("slice %v is not that of shard %d", w.Request.Slice, w.Shard)
+	}
+	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"sync/atomic"
 
 	"github.com/vectord/vectord/api"
@@ -29,6 +30,10 @@ type versionGate struct {
 	newest  uint32                                  // see Process.NewestVersion
 	migrate func(a *Applier, from, to uint32) error // see Options.Migrate
 	stored  atomic.Uint32                           // 0: the log has set no version yet
+
+	// receiptsSince is when the log has left logversion.First: math.MaxInt64 if it has not yet, and 0
+	// if it never had that version.
+	receiptsSince atomic.Int64
 }
 
 func (g *versionGate) active() uint32 { return max(g.stored.Load(), logversion.OldestLog) }
@@ -53,12 +58,24 @@ func (g *versionGate) set(version uint32) error {
 	case version < logversion.OldestLog:
 		return checkVersionAge(version)
 	}
+
+	if version == logversion.First {
+		g.receiptsSince.Store(math.MaxInt64)
+	}
 	g.stored.Store(version)
 	return nil
 }
 
 // Version returns the active version of commands, which all nodes know.
 func (db *DB) Version() uint32 { return db.version.active() }
+
+// receiptsSince implements mainDB.
+func (db *DB) receiptsSince() int64 {
+	if db.Version() < logversion.Second {
+		return math.MaxInt64
+	}
+	return db.version.receiptsSince.Load()
+}
 
 // RaiseVersion activates a version, unless the log has it already. All nodes must know it.
 func (db *DB) RaiseVersion(ctx context.Context, version uint32) error {

@@ -9,9 +9,9 @@ import (
 )
 
 // The engine has two sides. The node's side is the Coordinator with its parts. The log's side is
-// the DB with its parts. Neither names a type of the other (see TestWall). They call each other
-// only through the two interfaces in this file, and through ShardClient. They also share the
-// catalog and a query.Reader, which the node's side only reads.
+// the DB with its parts. Neither names a type of the other (see TestWall). The node's side calls
+// the other only through mainDB and ShardClient. They also share the catalog and a query.Reader, which the
+// node's side only reads.
 
 // mainDB is what a Coordinator needs from the main DB of its node.
 type mainDB interface {
@@ -22,6 +22,11 @@ type mainDB interface {
 	ready() error
 	// followsLeader reports whether other nodes apply the same log, and trust one leader.
 	followsLeader() bool
+	// isLedger reports whether other members of the log may lie.
+	isLedger() bool
+	// receiptsSince returns when the log has left version 13: math.MaxInt64 if it has not yet, and
+	// 0 if it never had that version.
+	receiptsSince() int64
 
 	// describeCollection adds everything to info that is known without asking the shards.
 	describeCollection(c *catalog.Collection, info *api.CollectionInfo)
@@ -34,9 +39,19 @@ type mainDB interface {
 	// admitWrite returns an error if memory or disk have no room for the operations. It waits while
 	// indexing is behind.
 	admitWrite(ctx context.Context, col *catalog.Collection, ops []api.Operation) error
-	// beginWrite begins a write to a collection that is not distributed. next is nil if it cannot
-	// become distributed meanwhile.
-	beginWrite(col *catalog.Collection, r writeRequest, next successors) collectionWrite
+	// commandBytes returns how much one command may read and write.
+	commandBytes() int
+	// writePart applies a prepared part to the shard at an index of a collection that is not
+	// distributed. It waits for pending writes only until waitCtx ends.
+	writePart(ctx, waitCtx context.Context, col *catalog.Collection, shardIndex int, part Part) (Written, error)
+	// idempotencyRecord returns a record of such a shard, or the zero value.
+	idempotencyRecord(col *catalog.Collection, shardIndex int, key [16]byte) (logentry.IdempotencyRecord, error)
+	// awaitPending waits for a pending write that this DB has applied, and awaitAccepted for one that
+	// its log has accepted. The id 0 means all pending writes of the collection.
+	awaitPending(ctx context.Context, collection uint32, id uint64) (done int, err error)
+	awaitAccepted(ctx context.Context, collection uint32, id uint64) error
+	// awaitField is collectionWrite.AwaitField.
+	awaitField(ctx context.Context, collection uint32, field string, wait bool) (pending bool, err error)
 	// receive applies the messages of an outbox.
 	receive(ctx context.Context, d logentry.Delivery) (received, error)
 
@@ -45,23 +60,4 @@ type mainDB interface {
 	// recoverAlone recovers a snapshot if no other node applies the log, and returns its number of
 	// points.
 	recoverAlone(ctx context.Context, s *checkedSnapshot) (points int64, err error)
-}
-
-// successors are what a write in the main DB needs from the Coordinator, if distributed shards take
-// over its collection halfway. See spreading.go.
-type successors interface {
-	// retry calls fn again while it returns catalog.ErrStale.
-	retry(ctx context.Context, fn func() error) error
-	// takeOver returns the continuation of a write in the distributed shards.
-	takeOver(col *catalog.Collection) continuation
-}
-
-// continuation is the part of a write that distributed shards get after a spreading.
-type continuation interface {
-	// repeat sends them a whole write with an idempotency key, of which they apply the rest.
-	repeat(ctx context.Context, r writeRequest, ops []api.Operation) ([]api.UpdateResult, error)
-	// resume sends them the next part of any other write, and returns how many points it has deleted.
-	resume(ctx context.Context, r remainder) (deleted int, err error)
-	// await waits for the writes by filter that these calls have left pending.
-	await(ctx context.Context) error
 }

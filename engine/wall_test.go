@@ -13,7 +13,7 @@ import (
 // TestWall checks that the types of one side of the engine, and their methods, name no type of the
 // other side. See wall.go.
 func TestWall(t *testing.T) {
-	node := []string{"Coordinator", "fanout", "distributedWrite", "snapshotter", "staging"}
+	node := []string{"Coordinator", "fanout", "runningWrite", "snapshotter", "staging"}
 	log := []string{"DB", "Applier", "proposer", "proposal", "recovery", "budget", "versionGate", "handover",
 		"pendingWrites", "pendingDriver", "fieldBuilder", "expirer", "stagingJanitor", "backfiller", "modelChecker"}
 	files, seen := token.NewFileSet(), map[string]bool{}

@@ -10,6 +10,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/memories"
 	"github.com/vectord/vectord/engine/internal/schema"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
@@ -56,20 +57,53 @@ func (co *Coordinator) write(ctx context.Context, col *catalog.Collection, ops [
 	if err != nil {
 		return nil, err
 	}
+	r := writeRequest{key: o.IdempotencyKey, fingerprint: hash}
+
 	checked, refusal := co.checkWrite(ctx, col, ops, parts)
-	if refusal == nil {
-		col = checked
-	} else if o.IdempotencyKey != "" { // an earlier attempt may have succeeded, see acceptWrite
+	if refusal != nil && r.key != "" { // an earlier attempt may have succeeded, see acceptWrite
 		if err := reqctx.CatchUp(ctx); err != nil {
 			return nil, err
 		}
+		if isLimit(refusal) && co.hasBegun(ctx, col, ops, parts, r) {
+			checked, refusal = co.checkWrite(admitted(ctx), col, ops, parts)
+		}
 	}
+	if refusal == nil {
+		col = checked
+	}
+
 	if col.Keyed() {
 		return co.writeParts(ctx, col, parts, ops, o, hash, refusal)
 	}
-	w := co.fanout.writeTo(col, writeRequest{key: o.IdempotencyKey, fingerprint: hash})
-	return runWrite(ctx, w, co.reader.Models, col, ops, o, refusal)
+	return runWrite(ctx, co.fanout.writeTo(col, r), co.reader.Models, col, ops, o, refusal)
 }
+
+// isLimit reports whether an error may say that a collection or a tenant has too much data.
+func isLimit(err error) bool {
+	return api.KindOf(err) == api.KindLimited || api.CodeOf(err) == api.CodeQuotaExceeded
+}
+
+// hasBegun reports whether an earlier attempt of a write is known to have applied some of it.
+func (co *Coordinator) hasBegun(ctx context.Context, col *catalog.Collection, ops []api.Operation, parts []keyedPart,
+	r writeRequest) bool {
+	if len(parts) > 0 {
+		col, ops = col.View(col.KeyIndex(parts[0].key)), ops[:parts[0].end]
+	}
+
+	ctx, effects := effect.Track(ctx)
+	_, _, _ = co.fanout.writeTo(col, r).Recorded(ctx, ops) // it notes the effects that it finds
+	return effects.Happened()
+}
+
+type admittedKey struct{}
+
+// admitted returns the context for the checks of a write that has begun. The limits of sizes have
+// admitted all of it then. If they judged it again, its first half would keep out the second.
+func admitted(ctx context.Context) context.Context {
+	return context.WithValue(ctx, admittedKey{}, true)
+}
+
+func isAdmitted(ctx context.Context) bool { return ctx.Value(admittedKey{}) != nil }
 
 // readsPoints reports whether the checks of a write may depend on stored points. A filter does not
 // count, because its resolution begins with a barrier.
@@ -184,17 +218,7 @@ type writeRequest struct {
 	switches    int    // see commands.Write
 }
 
-// shareLastID gives the finished results of a request with an idempotency key the id of the last
-// operation. Its record has only this id, and all attempts must get the same results.
-func (r *writeRequest) shareLastID(results []api.UpdateResult) {
-	for i := 0; i < len(results) && r.key != ""; i++ {
-		results[i].OperationID = results[len(results)-1].OperationID
-	}
-}
-
-// collectionWrite is a running write to a collection. There are two implementations. A proposal
-// writes to the log of one DB. A distributedWrite writes to the DBs of a distributed collection's
-// shards.
+// collectionWrite is a runningWrite, or the tenantWrite that wraps it.
 type collectionWrite interface {
 	// Run applies checked operations in order. Results may be pending.
 	Run(ctx context.Context, ops []api.Operation) ([]api.UpdateResult, error)

@@ -56,8 +56,10 @@ func fill(t *testing.T, at *clusterNode, p api.ShardPlacement, n int) {
 		points = append(points, api.Point{ID: api.NumberID(uint64(i)),
 			Vectors: api.Unnamed([]float32{float32(i), 1}), Payload: fmt.Appendf(nil, `{"n":%d}`, i)})
 	}
-	_, err := shardAt(at, p).Write(t.Context(), "c", []api.Operation{{Kind: api.OpUpsert, Points: points}},
-		api.WriteOptions{IdempotencyKey: fmt.Sprint(n, " points")})
+	part, err := engine.FormerPart(api.Upsert(points...), fmt.Sprint(n, " points"))
+	if err == nil {
+		_, err = shardAt(at, p).Write(t.Context(), "c", part)
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -67,11 +67,14 @@ func Whole[T any](ctx context.Context, request func(context.Context) (T, error))
 	return result, record.Judge(err)
 }
 
+// Happened reports whether a part has had an effect, or may have. r may be nil.
+func (r *Record) Happened() bool { return r != nil && r.happened.Load() }
+
 // EffectOf returns the effect of the request, which has failed with err. An error may leave its
 // effect open. But if the request only reads, or was denied, the notes are complete. r may be nil.
 func (r *Record) EffectOf(err error, notesAreComplete bool) api.Effect {
 	switch {
-	case r != nil && r.happened.Load():
+	case r.Happened():
 		return api.EffectUnknown
 	case notesAreComplete:
 		return api.EffectNone
@@ -82,7 +85,7 @@ func (r *Record) EffectOf(err error, notesAreComplete bool) api.Effect {
 // Judge returns the error for the whole request, given the error of its last part. The result wraps
 // err. r may be nil.
 func (r *Record) Judge(err error) error {
-	if err == nil || r == nil || !r.happened.Load() {
+	if err == nil || !r.Happened() {
 		return err
 	}
 	own, ok := errors.AsType[*api.Error](err)

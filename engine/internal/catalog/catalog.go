@@ -55,6 +55,7 @@ type Counters struct {
 const (
 	MetaCounters         = "counters"
 	MetaVersion          = "version"     // the active version of commands
+	MetaReceiptsSince    = "receipts"    // when the log has left version 13, if it had that version
 	MetaLog              = "log"         // identifies the log that the data comes from, see DB.BeginLog
 	MetaTime             = "time"        // jumps and repairs of the log's time, see Applier.SetTime
 	MetaCollectionPrefix = "collection/" // + id in decimal

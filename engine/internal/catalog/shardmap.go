@@ -45,6 +45,14 @@ func (m *ShardMap) IDs() []uint32 {
 	return ids
 }
 
+// IDAt returns the id of the shard at an index.
+func (m *ShardMap) IDAt(index int) uint32 {
+	if m.Distributed {
+		return m.Placement[index].Shard
+	}
+	return m.Shards[index].ID
+}
+
 // Index returns the index of the shard with this id, or -1.
 func (m *ShardMap) Index(id uint32) int {
 	return max(slices.IndexFunc(m.Shards, func(s *shard.Shard) bool { return s.ID == id }),

@@ -75,29 +75,37 @@ const (
 	KindCreateShardKey    Kind = 40
 	KindDeleteShardKey    Kind = 41
 	KindWriteWithProgress Kind = 42 // KindSwitchedWrite, for operations that may need several commands
+	KindNumberedWrite     Kind = 43 // a Request, and a write of one of the kinds above
+	KindNumberedFilter    Kind = 44 // a Request, and a KindFilteredWrite
 )
 
 // Version returns the version that has introduced the kind.
-func (Kind) Version() byte { return logversion.First }
+func (k Kind) Version() byte {
+	if k >= KindNumberedWrite {
+		return logversion.Second
+	}
+	return logversion.First
+}
 
-// Write changes points of one shard. RecordKey is the hash of the client's idempotency key, or zero
-// if the client sent no key. Fingerprint is the hash of the request that the client sent with the
-// key.
+// Write changes points of one shard.
 type Write struct {
-	Collection  uint32
-	Shard       uint32
-	RecordKey   [16]byte
-	Fingerprint uint64
-	Operations  []api.Operation
-	// Result, if not empty, is stored with the idempotency record. If a client repeats the request,
-	// the client gets the same result again. Apply does not interpret the result.
+	Collection uint32
+	Shard      uint32
+	Operations []api.Operation
+	// Request is nil if the shard keeps no receipt. Otherwise Numbers has the number of each item,
+	// and Apply skips the items that the receipt has.
+	Request *Request
+	Numbers []Number
+	// Result, if not empty, is recorded when the command ends. If a client repeats the request, it
+	// gets the same result again. Apply does not interpret the result.
 	Result []byte
 	// Switches is how often the collection had switched a model when the write was prepared.
 	Switches int
 
-	// If the operations under RecordKey may need several commands, ProgressKey is the key of a record
-	// that says how many of their items are left (see EncodeProgress). Apply skips the items that
-	// another attempt has applied, wherever its commands began and ended.
+	// The other fields are zero without a FormerKey. RecordKey is the hash of that key.
+	RecordKey   [16]byte
+	Fingerprint uint64
+	// ProgressKey is the key of a record that says how many items of the part are left.
 	ProgressKey [16]byte
 	// Following is the number of items in later commands. It is 0 without a ProgressKey.
 	Following int
@@ -135,19 +143,37 @@ func Split(b []byte) (Kind, []byte, error) {
 func (w *Write) Append(dst []byte) ([]byte, error) {
 	switch {
 	case w.ProgressKey != [16]byte{}:
-		dst = append(appendKind(dst, KindWriteWithProgress), w.ProgressKey[:]...)
+		dst = append(w.appendKind(dst, KindNumberedWrite, KindWriteWithProgress), w.ProgressKey[:]...)
 		dst = binary.AppendUvarint(dst, w.Following)
 		dst = binary.AppendUvarint(dst, w.Switches)
 		dst = binary.AppendBytes(dst, w.Result)
 	case w.Switches > 0:
-		dst = binary.AppendUvarint(appendKind(dst, KindSwitchedWrite), w.Switches)
+		dst = binary.AppendUvarint(w.appendKind(dst, KindNumberedWrite, KindSwitchedWrite), w.Switches)
 		dst = binary.AppendBytes(dst, w.Result)
 	case len(w.Result) > 0:
-		dst = binary.AppendBytes(appendKind(dst, KindWriteWithResult), w.Result)
+		dst = binary.AppendBytes(w.appendKind(dst, KindNumberedWrite, KindWriteWithResult), w.Result)
 	default:
-		dst = appendKind(dst, KindWrite)
+		dst = w.appendKind(dst, KindNumberedWrite, KindWrite)
 	}
 	return w.appendBody(dst)
+}
+
+// appendKind begins the command of a kind. With a Request, a command of the kind numbered wraps it.
+func (w *Write) appendKind(dst []byte, numbered, kind Kind) []byte {
+	if w.Request == nil {
+		return appendKind(dst, kind)
+	}
+	dst = appendRequest(appendKind(dst, numbered), w.Request, w.Numbers)
+	return append(dst, byte(kind))
+}
+
+// readKind reverses appendKind, given the first kind of a command. It returns the wrapped kind.
+func (w *Write) readKind(r *binary.Reader, numbered, first Kind) Kind {
+	if first != numbered {
+		return first
+	}
+	w.Request, w.Numbers = readRequest(r)
+	return Kind(r.Byte())
 }
 
 func (w *Write) appendBody(dst []byte) ([]byte, error) {
@@ -245,7 +271,7 @@ func DecodeWrite(kind Kind, b []byte) (*Write, error) {
 	r := binary.Reader{Rest: b}
 	var w Write
 
-	switch kind {
+	switch kind = w.readKind(&r, KindNumberedWrite, kind); kind {
 	case KindWrite:
 	case KindWriteWithResult:
 		w.Result = bytes.Clone(r.Bytes())
@@ -268,6 +294,9 @@ func DecodeWrite(kind Kind, b []byte) (*Write, error) {
 
 	if err := w.readBody(&r); err != nil {
 		return nil, err
+	}
+	if items := Items(w.Operations...); w.Request != nil && len(w.Numbers) != items {
+		return nil, fmt.Errorf("decode write: %d numbers for %d items", len(w.Numbers), items)
 	}
 	return &w, nil
 }
@@ -417,12 +446,6 @@ func readOperation(r *binary.Reader) api.Operation {
 		r.Fail(fmt.Errorf("operation of unknown kind %d", op.Kind))
 	}
 	return op
-}
-
-// RecordKey returns a hash of the collection and a client's idempotency key.
-func RecordKey(collection uint32, key string) [16]byte {
-	h := xxh3.HashString128Seed(key, uint64(collection))
-	return h.Bytes()
 }
 
 // Fingerprint hashes a client's request, so that its idempotency key cannot be used for another

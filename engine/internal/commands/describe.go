@@ -24,7 +24,7 @@ func Describe(command []byte) (string, error) {
 		return "", err
 	}
 	switch kind {
-	case KindWrite, KindWriteWithResult, KindWriteWithProgress:
+	case KindWrite, KindWriteWithResult, KindWriteWithProgress, KindNumberedWrite:
 		return describeWrite(DecodeWrite(kind, body))
 	case KindExpire:
 		x, err := DecodeExpire(body)
@@ -69,6 +69,9 @@ func describeWrite(w *Write, err error) (string, error) {
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "write to shard %d of collection %d", w.Shard, w.Collection)
+	if w.Request != nil {
+		fmt.Fprintf(&b, "\n  without the points that a write with the same idempotency key has changed (hash %x)", w.Request.Key)
+	}
 	if w.RecordKey != ([16]byte{}) {
 		fmt.Fprintf(&b, "\n  only if no earlier write has used its idempotency key (hash %x)", w.RecordKey)
 	}

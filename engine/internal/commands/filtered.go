@@ -7,8 +7,8 @@ import (
 	"github.com/vectord/vectord/internal/binary"
 )
 
-// FilteredWrite is a write by filter to all shards of a collection. It has one operation and no
-// answer. Its shard is the first one of the collection.
+// FilteredWrite is a write by filter to all shards of a collection. It has one operation, no
+// Numbers and no Result. Its shard is the first one of the collection.
 type FilteredWrite struct {
 	Write
 	// Resolved says that the operation has the ids of all matching points. Otherwise it has no ids.
@@ -17,14 +17,18 @@ type FilteredWrite struct {
 
 // Append encodes the command.
 func (w *FilteredWrite) Append(dst []byte) ([]byte, error) {
-	return w.appendBody(appendFlag(appendKind(dst, KindFilteredWrite), w.Resolved))
+	return w.appendBody(appendFlag(w.appendKind(dst, KindNumberedFilter, KindFilteredWrite), w.Resolved))
 }
 
 // DecodeFilteredWrite reads the body of a FilteredWrite.
-func DecodeFilteredWrite(b []byte) (*FilteredWrite, error) {
+func DecodeFilteredWrite(kind Kind, b []byte) (*FilteredWrite, error) {
 	r := binary.Reader{Rest: b}
-	resolved := r.Byte() != 0
 	var w Write
+	if kind = w.readKind(&r, KindNumberedFilter, kind); kind != KindFilteredWrite {
+		return nil, fmt.Errorf("decode write by filter: command of kind %d", kind)
+	}
+
+	resolved := r.Byte() != 0
 	if err := w.readBody(&r); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"encoding/binary"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -11,35 +10,11 @@ import (
 // result of a write with an idempotency key.
 const RecordLifetime = 24 * time.Hour
 
+// Expired reports whether an idempotency record is too old at a time. Both are in milliseconds.
+func Expired(recorded, now int64) bool { return recorded < now-RecordLifetime.Milliseconds() }
+
 // ErrKeyReused is the refusal for a request whose idempotency key belongs to another request.
 var ErrKeyReused = api.Errorf(api.KindUnprocessable, "this idempotency key was used for another request before")
-
-// Outcome returns the outcome of the first attempt under an idempotency key. If the first
-// attempt was a different request, Outcome returns a refusal.
-func Outcome(recorded uint64, stored []byte, fingerprint uint64) (result []byte, refusal error) {
-	if recorded != fingerprint {
-		return nil, ErrKeyReused
-	}
-	_, outcome := CutIndex(stored)
-	return decodeOutcome(outcome)
-}
-
-// indexed is the first byte of a result that begins with the index of its entry.
-const indexed = 0xfe
-
-// WithIndex puts the index of an entry before its encoded outcome. So a client that repeats a
-// write gets the operation id of the first attempt, and from a ledger its proof.
-func WithIndex(index uint64, outcome []byte) []byte {
-	return append(binary.LittleEndian.AppendUint64([]byte{indexed}, index), outcome...)
-}
-
-// CutIndex undoes WithIndex. The index is 0 if the result has none.
-func CutIndex(result []byte) (index uint64, outcome []byte) {
-	if len(result) < 1+8 || result[0] != indexed {
-		return 0, result
-	}
-	return binary.LittleEndian.Uint64(result[1:]), result[1+8:]
-}
 
 // withResult is the first byte of an encoded outcome that holds a result. If the outcome is a
 // refusal, the first byte is the kind of the error.
@@ -58,7 +33,8 @@ func EncodeOutcome(refusal error, result []byte) []byte {
 	return nil
 }
 
-func decodeOutcome(b []byte) (result []byte, refusal error) {
+// DecodeOutcome reverses EncodeOutcome.
+func DecodeOutcome(b []byte) (result []byte, refusal error) {
 	switch {
 	case len(b) == 0:
 		return nil, nil
@@ -66,20 +42,4 @@ func decodeOutcome(b []byte) (result []byte, refusal error) {
 		return b[1:], nil
 	}
 	return nil, &api.Error{Kind: api.Kind(b[0]), Text: string(b[1:])}
-}
-
-// EncodeProgress returns the content of the record under Write.ProgressKey.
-func EncodeProgress(itemsLeft int) []byte {
-	return binary.LittleEndian.AppendUint32(nil, uint32(itemsLeft))
-}
-
-// ItemsDone returns how many of some items were applied, according to a record of EncodeProgress.
-// The items must be the last ones under the record's key. Without a record, the result is 0.
-func ItemsDone(items int, progress []byte) int {
-	if len(progress) != 4 {
-		return 0
-	}
-
-	itemsLeft := int(binary.LittleEndian.Uint32(progress))
-	return max(items-itemsLeft, 0)
 }

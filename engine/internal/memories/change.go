@@ -19,8 +19,8 @@ type Writer interface {
 	// RecordedResult returns the Result of an earlier attempt with the same idempotency key. done is
 	// false if there is none.
 	RecordedResult(ctx context.Context) (result []byte, done bool, err error)
-	// Commit applies the changes, and returns how many points they have deleted. With an idempotency
-	// key, it must follow RecordedResult.
+	// Commit applies the changes, and returns how many points they have deleted. If the caller may
+	// have read shards that were replaced, it changes nothing and returns catalog.ErrStale.
 	Commit(ctx context.Context, c Changes) (deleted int, err error)
 	// FitsOneCommand reports whether Commit applies changes to so many bytes of points atomically,
 	// together with their Result.
@@ -33,10 +33,10 @@ type Writer interface {
 // are as the collection stores them.
 type Changes struct {
 	// Steps are applied in order. No shard begins a step before the previous one is durable in all
-	// shards, unless both are in one command. With an idempotency key, a shard skips a step if it has
-	// applied the step at this position before.
+	// shards, unless both are in one command. With an idempotency key, a shard skips the points
+	// that it has changed in the step at this position before.
 	Steps [][]api.Operation
-	// Result is recorded with the idempotency key, after all steps.
+	// Result is recorded with the idempotency key, after all steps. With a key, it must not be empty.
 	Result []byte
 }
 

@@ -59,11 +59,7 @@ func (w *Write) recordSkips(ctx context.Context, writers Writers) error {
 		return err
 	}
 
-	to := writers(w.skipsKey, 0)
-	if _, found, err := to.RecordedResult(ctx); err != nil || found {
-		return err
-	}
-	_, err = to.Commit(ctx, Changes{Result: record})
+	_, err = writers(w.skipsKey, 0).Commit(ctx, Changes{Result: record})
 	return err
 }
 

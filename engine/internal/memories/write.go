@@ -140,12 +140,12 @@ func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops
 	return err
 }
 
-// Completed reports whether an earlier attempt has completed the request, and sets w.Results if so.
-// It changes nothing, and needs no points.
-func (w *Write) Completed(ctx context.Context, writers Writers) (bool, error) {
+// Progress reports whether an earlier attempt has recorded a plan, and whether one has completed the
+// request. In that case it sets w.Results. It changes nothing, and needs no points.
+func (w *Write) Progress(ctx context.Context, writers Writers) (planned, done bool, err error) {
 	earlier, err := w.readProgress(ctx, writers)
 	w.Results = earlier.results
-	return earlier.done, err
+	return earlier.plan != nil, earlier.done, err
 }
 
 // Prepare is like Store for a task's completion, which commits the operations itself. The scopes

@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/payloadindex"
 	"github.com/vectord/vectord/engine/internal/relevance"
 	"github.com/vectord/vectord/engine/internal/schema"
@@ -392,15 +393,37 @@ type Duplicate struct {
 	Similarity float64
 }
 
-// PreparedWrite has operations in the form of a command: they name all their points, and their
-// vectors are as the collection stores them.
-type PreparedWrite struct {
-	Operations []api.Operation
-	Switches   int // see commands.Write
-	// Key is an idempotency key, or empty. The shard records Fingerprint and Result with it.
-	Key         string
-	Fingerprint uint64
-	Result      []byte
+// Part is what one shard gets of a write at a time.
+type Part struct {
+	commands.Numbered
+	// Request is nil if the shard keeps no receipt. Its progress is that after the whole part.
+	Request *commands.Request
+	Former  commands.FormerKey
+	Result  []byte // to record after the operations
+
+	// ByFilter says that the only operation has a filter instead of items. With Counted, the shard
+	// answers when that has ended, so that it knows the number of the points.
+	ByFilter, Counted bool
+	// Prepared says that the operations are checked, and their vectors are as the collection stores
+	// them. Switches is then as in commands.Write.
+	Prepared bool
+	Switches int
+	// Checked is above the start of each step whose points are known to exist.
+	Checked  commands.Number
+	ItemsMax int // of one operation in a command; 0: api.MaxBatchPoints
+}
+
+// OnlyAnnounces reports whether the part only lets a shard know the key of its write.
+func (p *Part) OnlyAnnounces() bool {
+	return p.Request != nil && p.Request.Next == 0 && p.Result == nil
+}
+
+// Written is the result of a Part.
+type Written struct {
+	Index   uint64 // the highest log index of the write in the shard
+	Deleted int    // points
+	// Pending has the ids of the pending writes that must end before the part has; 0: all of them.
+	Pending []uint64
 }
 
 // ShardClient is the DB of a shard of a distributed collection, on this node or another one. DB
@@ -416,12 +439,8 @@ type ShardClient interface {
 	CollectionInfo(name string) (api.CollectionInfo, error)
 	// ModelSwitches returns how far the shard is in a change of the model.
 	ModelSwitches(ctx context.Context, collection string) (catalog.ModelSwitches, error)
-	Write(ctx context.Context, collection string, ops []api.Operation,
-		o api.WriteOptions) ([]api.UpdateResult, error)
-	// WritePrepared applies prepared operations, and returns how many points they have deleted.
-	WritePrepared(ctx context.Context, collection string, w PreparedWrite) (deleted int, err error)
-	// DeleteMatching deletes the points that match a filter, and returns their number.
-	DeleteMatching(ctx context.Context, collection string, f *api.Filter) (deleted int, err error)
+	// Write applies a part of a write.
+	Write(ctx context.Context, collection string, part Part) (Written, error)
 	// AwaitWrites waits until the pending write with this id has ended; 0: all that are pending now.
 	AwaitWrites(ctx context.Context, collection string, id uint64) error
 	Retrieve(ctx context.Context, collection string, ids []api.PointID, s api.Selection) ([]api.Record, error)
@@ -444,8 +463,8 @@ type ShardClient interface {
 	// Take applies a part of a shard that this shard will replace, if the migration batch names the
 	// previous one. It returns what this shard has got from that shard.
 	Take(ctx context.Context, p logentry.MigrationBatch) (logentry.Copied, error)
-	// IdempotencyRecords returns the stored results of writes. For an unknown key, the result's time
-	// is 0.
+	// IdempotencyRecords returns the stored results of writes. For an unknown key, the result is
+	// the zero value.
 	IdempotencyRecords(ctx context.Context, collection string, keys [][16]byte) ([]logentry.IdempotencyRecord, error)
 	// Archive returns a snapshot of the shard as a stream. The caller closes it.
 	Archive(ctx context.Context) (io.ReadCloser, error)

@@ -103,7 +103,10 @@ func (c *Copier) Step(ctx context.Context, now *catalog.Resharding, source *Sour
 			return false, false, err
 		}
 	}
-	parts := content.Divide(c.from, len(c.to))
+	parts, err := content.Divide(c.from, len(c.to))
+	if err != nil {
+		return false, false, err
+	}
 	err = c.each(func(i int) error {
 		// An empty batch is sent for its positions. Begin continues from the lowest ones, and some
 		// targets may never get a point from this shard. The last few changes are cheap to repeat.

@@ -10,16 +10,14 @@ package reshard
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"github.com/zeebo/xxh3"
 
-	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine/internal/catalog"
 )
 
-// Moved returns where an idempotency record is after its shard was replaced: the key under which it
-// is stored now, and the index of the new shard that has it. The argument record is the key in the
+// Moved returns where a record under a former key is after its shard was replaced: the key under
+// which it is stored now, and the index of the new shard that has it. The argument record is the key in the
 // replaced shard. The new key also depends on the number of that shard, because several shards may
 // have an idempotency record for the same request.
 func Moved(record [16]byte, shard uint32, shards int) (key [16]byte, shardIndex int) {
@@ -27,17 +25,11 @@ func Moved(record [16]byte, shard uint32, shards int) (key [16]byte, shardIndex 
 	return h.Bytes(), int(h.Lo % uint64(shards))
 }
 
-// Locate returns the key and the shard index at which the present shards have an idempotency
-// record. The idempotency record was stored by the shard at shardIndex in the first of the given
-// layouts. The other layouts are those that followed, and present is the number of the present
-// shards.
-func Locate(layouts []catalog.Layout, shardIndex int, record [16]byte, present int) (key [16]byte, now int) {
-	for i, l := range layouts {
-		shards := present
-		if i+1 < len(layouts) {
-			shards = len(layouts[i+1].Shards)
-		}
-		record, shardIndex = Moved(record, l.Shards[shardIndex], shards)
+// Locate returns the key and the shard index at which the last of some consecutive layouts has a
+// record. The shard at shardIndex in the first layout has stored it under a former key.
+func Locate(layouts []catalog.Layout, shardIndex int, record [16]byte) (key [16]byte, now int) {
+	for i, next := range layouts[1:] {
+		record, shardIndex = Moved(record, layouts[i].Shards[shardIndex], len(next.Shards))
 	}
 	return record, shardIndex
 }
@@ -54,68 +46,3 @@ func Forwarded(log uint64, shard uint32) uint64 {
 
 // IsForwarded reports whether a number is a result of Forwarded.
 func IsForwarded(log uint64) bool { return log&forwardedBit != 0 }
-
-// Portion selects points by their shard indexes in earlier layouts. The zero value selects all
-// points.
-type Portion []part
-
-// A part selects the points whose PointID.Hash modulo total is one of the indexes.
-type part struct {
-	total   int
-	indexes []int
-}
-
-// And returns the points of p that were at one of the given shard indexes, when there were so many
-// shards in total.
-func (p Portion) And(total int, indexes []int) Portion {
-	return append(slices.Clone(p), part{total, indexes})
-}
-
-// None reports whether the portion contains no points.
-func (p Portion) None() bool {
-	return slices.ContainsFunc(p, func(s part) bool { return len(s.indexes) == 0 })
-}
-
-// Has reports whether the portion contains a point.
-func (p Portion) Has(id api.PointID) bool {
-	for _, s := range p {
-		if !slices.Contains(s.indexes, int(id.Hash()%uint64(s.total))) {
-			return false
-		}
-	}
-	return true
-}
-
-// Filter returns a filter for the points of the portion, or nil if these are all points. Do not
-// call it if None returns true.
-func (p Portion) Filter() *api.Filter {
-	if len(p) == 0 {
-		return nil
-	}
-	f := &api.Filter{}
-	for _, s := range p {
-		one := &api.Filter{}
-		for _, shardIndex := range s.indexes {
-			one.Should = append(one.Should,
-				api.Condition{Slice: &api.Slice{Total: uint32(s.total), Index: uint32(shardIndex)}})
-		}
-		f.Must = append(f.Must, api.Condition{Filter: one})
-	}
-	return f
-}
-
-// IDs returns the given ids whose points are in the portion.
-func (p Portion) IDs(ids []api.PointID) []api.PointID {
-	if len(p) == 0 {
-		return ids
-	}
-	return slices.DeleteFunc(slices.Clone(ids), func(id api.PointID) bool { return !p.Has(id) })
-}
-
-// Points returns the given points that are in the portion.
-func (p Portion) Points(points []api.Point) []api.Point {
-	if len(p) == 0 {
-		return points
-	}
-	return slices.DeleteFunc(slices.Clone(points), func(point api.Point) bool { return !p.Has(point.ID) })
-}

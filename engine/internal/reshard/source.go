@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/storage"
@@ -202,7 +203,7 @@ func (c *Content) addRecord(key [16]byte, r storage.IdempotencyRecord) {
 }
 
 // Divide returns the part of the content for each of the shards that replace the given one.
-func (c *Content) Divide(shard uint32, shards int) []Content {
+func (c *Content) Divide(shard uint32, shards int) ([]Content, error) {
 	parts := make([]Content, shards)
 	for _, p := range c.Points {
 		of := &parts[p.ID.Hash()%uint64(shards)]
@@ -213,11 +214,36 @@ func (c *Content) Divide(shard uint32, shards int) []Content {
 		of.Deleted = append(of.Deleted, id)
 	}
 	for _, r := range c.Records {
+		if commands.IsReceipt(r.Result) {
+			if err := addReceipt(parts, r); err != nil {
+				return nil, err
+			}
+			continue
+		}
+
 		var shardIndex int
 		r.Key, shardIndex = Moved(r.Key, shard, shards)
 		parts[shardIndex].Records = append(parts[shardIndex].Records, r)
 	}
-	return parts
+	return parts, nil
+}
+
+// addReceipt gives a receipt to each new shard that may get one of its points, and to its new home.
+func addReceipt(parts []Content, r logentry.IdempotencyRecord) error {
+	receipt, err := commands.DecodeReceipt(r.Result)
+	if err != nil {
+		return err
+	}
+
+	home := commands.ReceiptKey(r.Key).Home(len(parts))
+	for i := range parts {
+		within := receipt.Within(commands.SliceOf(i, len(parts)))
+		if len(within.Done) > 0 || i == home {
+			r.Result = within.Encode()
+			parts[i].Records = append(parts[i].Records, r)
+		}
+	}
+	return nil
 }
 
 // Operations returns the operations that write the points.

@@ -62,11 +62,6 @@ type (
 		Field      string
 		Wait       bool
 	}
-	writeCall struct {
-		Collection string
-		Operations []api.Operation
-		Options    api.WriteOptions
-	}
 	retrieveCall struct {
 		Collection string
 		IDs        []api.PointID
@@ -119,9 +114,6 @@ var (
 	collectionInfo = declare(3, readOnly, func(_ context.Context, s engine.ShardClient, collection string) (api.CollectionInfo, error) {
 		return s.CollectionInfo(collection)
 	})
-	write = declare(4, mutating, func(ctx context.Context, s engine.ShardClient, c writeCall) ([]api.UpdateResult, error) {
-		return s.Write(ctx, c.Collection, c.Operations, c.Options)
-	})
 	retrieve = declare(5, readOnly, func(ctx context.Context, s engine.ShardClient, c retrieveCall) ([]api.Record, error) {
 		return s.Retrieve(ctx, c.Collection, c.IDs, c.Select)
 	})
@@ -172,17 +164,14 @@ var (
 	duplicates = declare(21, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[engine.DuplicatesRequest]) ([][]engine.Duplicate, error) {
 		return s.Duplicates(ctx, c.Collection, c.Ask)
 	})
-	writePrepared = declare(22, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[engine.PreparedWrite]) (int, error) {
-		return s.WritePrepared(ctx, c.Collection, c.Ask)
-	})
-	deleteMatching = declare(23, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (int, error) {
-		return s.DeleteMatching(ctx, c.Collection, c.Ask)
-	})
 	usage = declare(25, readOnly, func(ctx context.Context, s engine.ShardClient, c askCall[*api.Filter]) (api.TenantUsage, error) {
 		return s.Usage(ctx, c.Collection, c.Ask)
 	})
 	modelSwitches = declare(24, readOnly, func(ctx context.Context, s engine.ShardClient, collection string) (engine.ModelSwitches, error) {
 		return s.ModelSwitches(ctx, collection)
+	})
+	write = declare(26, mutating, func(ctx context.Context, s engine.ShardClient, c askCall[engine.Part]) (engine.Written, error) {
+		return s.Write(ctx, c.Collection, c.Ask)
 	})
 )
 

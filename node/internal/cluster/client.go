@@ -262,22 +262,16 @@ func (sc shardClient) ModelSwitches(ctx context.Context, collection string) (eng
 }
 
 // Write implements engine.ShardClient.
-func (sc shardClient) Write(ctx context.Context, collection string, ops []api.Operation,
-	o api.WriteOptions) ([]api.UpdateResult, error) {
-	m := write
-	if o.IdempotencyKey != "" {
-		m.access = idempotent
+func (sc shardClient) Write(ctx context.Context, collection string, part engine.Part) (engine.Written, error) {
+	if part.Request == nil {
+		return sc.writeFormer(ctx, collection, part)
 	}
-	return ask(ctx, sc, m, writeCall{collection, ops, o})
-}
 
-// WritePrepared implements engine.ShardClient.
-func (sc shardClient) WritePrepared(ctx context.Context, collection string, w engine.PreparedWrite) (int, error) {
-	m := writePrepared
-	if w.Key != "" {
+	m := write
+	if !part.Request.Temporary {
 		m.access = idempotent
 	}
-	return ask(ctx, sc, m, askCall[engine.PreparedWrite]{collection, w})
+	return ask(ctx, sc, m, askCall[engine.Part]{collection, part})
 }
 
 // AwaitWrites implements engine.ShardClient.
@@ -351,11 +345,6 @@ func (sc shardClient) Evidence(ctx context.Context, collection string, q engine.
 // Duplicates implements engine.ShardClient.
 func (sc shardClient) Duplicates(ctx context.Context, collection string, q engine.DuplicatesRequest) ([][]engine.Duplicate, error) {
 	return ask(ctx, sc, duplicates, askCall[engine.DuplicatesRequest]{collection, q})
-}
-
-// DeleteMatching implements engine.ShardClient.
-func (sc shardClient) DeleteMatching(ctx context.Context, collection string, f *api.Filter) (int, error) {
-	return ask(ctx, sc, deleteMatching, askCall[*api.Filter]{collection, f})
 }
 
 // Frequencies implements engine.ShardClient.
