@@ -20,7 +20,7 @@ import (
 //
 // A ledger keeps its version, and a cluster has version 13 until all its nodes are upgraded. For a
 // day after the upgrade, commands have both kinds of keys, so that Apply also skips what an attempt
-// from before has done. Nothing else calls this file.
+// from before has done.
 
 // versionLag is a generous bound on how long a shard may still have version 13 after its cluster.
 const versionLag = time.Hour

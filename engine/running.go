@@ -123,7 +123,10 @@ func (w *runningWrite) RecordedResult(ctx context.Context) (result []byte, done 
 		return nil, false, nil
 	}
 	w.begin(nil, false)
-	return w.lookBack(ctx)
+	if result, done, err = w.lookBack(ctx); done && err == nil {
+		reqctx.NoteEntries(ctx, w.earlier.entries...)
+	}
+	return result, done, err
 }
 
 // commandGrowthMax is a generous estimate of how many bytes Apply reads and writes for one byte of

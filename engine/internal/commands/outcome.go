@@ -14,7 +14,8 @@ const RecordLifetime = 24 * time.Hour
 func Expired(recorded, now int64) bool { return recorded < now-RecordLifetime.Milliseconds() }
 
 // ErrKeyReused is the refusal for a request whose idempotency key belongs to another request.
-var ErrKeyReused = api.Errorf(api.KindUnprocessable, "this idempotency key was used for another request before")
+var ErrKeyReused = api.Refuse(api.KindUnprocessable, api.CodeKeyReused,
+	"this idempotency key was used for another request before")
 
 // withResult is the first byte of an encoded outcome that holds a result. If the outcome is a
 // refusal, the first byte is the kind of the error.

@@ -163,8 +163,8 @@ func (sc shardClient) askEach(ctx context.Context, c call, body []byte, e access
 	return nil, true, err
 }
 
-// noteFailure notes the effect of an attempt that another one will follow, whose error knows nothing
-// of this one.
+// noteFailure notes the effect of a failed attempt, of which the error of the next one knows
+// nothing.
 func noteFailure(ctx context.Context, err error, e access) {
 	if e != readOnly {
 		effect.Note(ctx, err)
