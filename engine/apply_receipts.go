@@ -8,8 +8,8 @@ import (
 	"github.com/vectord/vectord/storage"
 )
 
-// This file lets Apply read and write the receipts of writes. It also keeps the records under former
-// keys, which commands of version 13 have instead (see former.go).
+// This file lets Apply read and write the receipts of writes. It also keeps the records under
+// former keys, which commands of version 13 have instead (see former.go).
 
 // recorded is what a shard knows about other attempts of a command.
 type recorded struct {
@@ -82,7 +82,8 @@ func (r *recorded) left(w *commands.Write) (ops []api.Operation, positionOf func
 	return left.Operations, func(applied int) int { return skipped + positions[applied] }
 }
 
-// recordReceipt adds what a command has done to its receipt, if it has one, and completes the result.
+// recordReceipt adds what a command has done to its receipt, if it has one, and completes the
+// result.
 func (a *Applier) recordReceipt(col *catalog.Collection, w *commands.Write, earlier recorded, result *written, refusal error) {
 	q, receipt := w.Request, earlier.receipt
 	isWhole := refusal == nil && !result.cut

@@ -15,8 +15,8 @@ import (
 	"github.com/vectord/vectord/internal/logentry"
 )
 
-// Version 13 of the log has no receipts. There, each shard records its part of each group under a key
-// of its own, the former key. This file writes such records, and decodes them into a receipt.
+// Version 13 of the log has no receipts. There, each shard records its part of each group under a
+// key of its own, the former key. This file writes such records, and decodes them into a receipt.
 //
 // A ledger keeps its version, and a cluster has version 13 until all its nodes are upgraded. For a
 // day after the upgrade, commands have both kinds of keys, so that Apply also skips what an attempt
@@ -59,7 +59,8 @@ func (w *runningWrite) mayMerge(in catalog.Layout) bool {
 	return len(in.Shards) == 1 && (in.Ordinary || !w.hasFormerKeys() || w.hasOneFormerKey(in))
 }
 
-// hasOneFormerKey reports whether a distributed shard gets the whole write at once, under its own key.
+// hasOneFormerKey reports whether a distributed shard gets the whole write at once, under its own
+// key.
 func (w *runningWrite) hasOneFormerKey(in catalog.Layout) bool {
 	isOneGroup := len(w.steps) == 1 || !slices.ContainsFunc(w.steps, func(s step) bool { return s.separate })
 	return in.Whole && w.ofClient && isOneGroup

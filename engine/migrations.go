@@ -23,9 +23,9 @@ func StoredVersion(rows storage.Reader) (version uint32, err error) {
 	return version, err
 }
 
-// BeginReceipts notes when the shards of a log begin to keep receipts. The records from before cannot
-// be converted, because only their requests tell what they mean. So writes look for them until they
-// have expired (see former.go).
+// BeginReceipts notes when the shards of a log begin to keep receipts. The records from before
+// cannot be converted, because only their requests tell what they mean. So writes look for them
+// until they have expired (see former.go).
 func (a *Applier) BeginReceipts() error {
 	since := &a.db.version.receiptsSince
 	if since.Load() == 0 { // a new log

@@ -171,9 +171,9 @@ func markFinal(parts []*Part) {
 	}
 }
 
-// resolveForLedger lets a group with a filter name the points that match now. A ledger has no leader
-// that could be trusted with a pending write. The commands also contain the filter, and Apply skips
-// points that do not match it any more.
+// resolveForLedger lets a group with a filter name the points that match now. A ledger has no
+// leader that could be trusted with a pending write. The commands also contain the filter, and
+// Apply skips points that do not match it any more.
 func (w *runningWrite) resolveForLedger(ctx context.Context, g *group, part *Part) error {
 	op := g.Operations[0]
 	filter, err := w.collection.CompileFilter(op.Filter)

@@ -58,8 +58,8 @@ func (db *DB) writePart(ctx, waitCtx context.Context, col *catalog.Collection, s
 	return p.send(ctx)
 }
 
-// send proposes operations that name their points. Only Apply knows how large the stored points are.
-// So it may cut a command short, and send continues from there.
+// send proposes operations that name their points. Only Apply knows how large the stored points
+// are. So it may cut a command short, and send continues from there.
 func (p *proposal) send(ctx context.Context) (total Written, err error) {
 	progressKey, err := p.Former.ProgressKey(p.collection.ID, p.Operations)
 	if err != nil {
@@ -108,8 +108,8 @@ func (p *proposal) send(ctx context.Context) (total Written, err error) {
 	}
 }
 
-// checkDivided checks that the points of an operation exist, if head and tail each have some of them.
-// A missing point must refuse the whole operation, but Apply sees only one command.
+// checkDivided checks that the points of an operation exist, if head and tail each have some of
+// them. A missing point must refuse the whole operation, but Apply sees only one command.
 func (p *proposal) checkDivided(ctx context.Context, all, head, tail commands.Numbered) error {
 	isDivided := len(head.Operations)+len(tail.Operations) > len(all.Operations)
 	if !isDivided {
@@ -216,8 +216,8 @@ func (p *proposal) acceptFiltered(ctx, waitCtx context.Context) (result Written,
 	return result, err
 }
 
-// proposeFiltered proposes the command for an operation with a filter. resolved says that op.IDs has
-// all points that match.
+// proposeFiltered proposes the command for an operation with a filter. resolved says that op.IDs
+// has all points that match.
 func (p *proposal) proposeFiltered(ctx context.Context, op api.Operation, resolved bool) (Written, error) {
 	write := p.command(commands.Numbered{Operations: []api.Operation{op}}, nil)
 	command := commands.FilteredWrite{Write: write, Resolved: resolved}

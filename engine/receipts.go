@@ -11,9 +11,9 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 )
 
-// This file reads the receipts of a write. Apply keeps any item from being applied twice, so a write
-// reads them only to answer a repetition without checking or embedding it again, and to refuse a key
-// that belongs to another request.
+// This file reads the receipts of a write. Apply keeps any item from being applied twice, so a
+// write reads them only to answer a repetition without checking or embedding it again, and to
+// refuse a key that belongs to another request.
 //
 // That request may have changed any shard. In the main DB, a write simply reads all of them. Of
 // distributed shards, one is the key's home: it gets a command with the first step, even if that
@@ -68,8 +68,8 @@ func (w *runningWrite) applyRecognizesRepetition() bool {
 	return !slices.Contains(isTarget, true)
 }
 
-// lookBack reads what earlier attempts have done. ended is true if one of them has recorded a result
-// or a refusal, or if the key belongs to another request.
+// lookBack reads what earlier attempts have done. ended is true if one of them has recorded a
+// result or a refusal, or if the key belongs to another request.
 func (w *runningWrite) lookBack(ctx context.Context) (result []byte, ended bool, err error) {
 	// On a single shard, Apply recognizes a repetition that this node's old data do not show.
 	mustBeCurrent := !w.ofClient || w.collection.Width() > 1
@@ -86,7 +86,8 @@ func (w *runningWrite) lookBack(ctx context.Context) (result []byte, ended bool,
 	return result, ended, err
 }
 
-// readOutcome is one try of lookBack. Unless begun is set, it trusts a home shard that has no receipt.
+// readOutcome is one try of lookBack. Unless begun is set, it trusts a home shard that has no
+// receipt.
 func (w *runningWrite) readOutcome(ctx context.Context, begun bool) (result []byte, ended bool, err error) {
 	w.earlier = earlierAttempts{}
 	err = w.readFormer(ctx)
@@ -170,8 +171,8 @@ type recordLocation struct {
 	shardIndex int
 }
 
-// readRecords reads idempotency records from all shards at the same time. The result has the order of
-// locations, and the zero value for a record that does not exist.
+// readRecords reads idempotency records from all shards at the same time. The result has the order
+// of locations, and the zero value for a record that does not exist.
 func (w *runningWrite) readRecords(ctx context.Context, locations []recordLocation) ([]logentry.IdempotencyRecord, error) {
 	found := make([]logentry.IdempotencyRecord, len(locations))
 	if !w.collection.Distributed {

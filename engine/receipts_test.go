@@ -181,8 +181,9 @@ type pointState struct {
 	N  int    `json:"n"`
 }
 
-// modelledPoints is a batch of operations. For each point, it knows after how many of them the point
-// may be. Other clients change a point at any time, and then no earlier operation may touch it again.
+// modelledPoints is a batch of operations. For each point, it knows after how many of them the
+// point may be. Other clients change a point at any time, and then no earlier operation may touch
+// it again.
 type modelledPoints struct {
 	*history
 	ops     []api.Operation
@@ -194,7 +195,8 @@ type modelledPoints struct {
 	rivals   int
 }
 
-// Filters delete only points with ids from doomedFrom on, so the others surely exist when they must.
+// Filters delete only points with ids from doomedFrom on, so the others surely exist when they
+// must.
 const modelledIDs, doomedFrom = 36, 28
 
 func newModelledPoints(h *history, rng *rand.Rand) *modelledPoints {
@@ -284,7 +286,8 @@ func (m *modelledPoints) send(ctx context.Context, co *Coordinator) error {
 	return err
 }
 
-// ended fails the test unless all points may be after all operations, and from then on expects that.
+// ended fails the test unless all points may be after all operations, and from then on expects
+// that.
 func (m *modelledPoints) ended() {
 	for id := range m.possible {
 		if !slices.Contains(m.possible[id], len(m.ops)) {
@@ -328,7 +331,8 @@ func (m *modelledPoints) observe() string {
 	return fmt.Sprint(m.states)
 }
 
-// overwrite keeps the filters matching the same points, because a paused attempt may have found them.
+// overwrite keeps the filters matching the same points, because a paused attempt may have found
+// them.
 func (m *modelledPoints) overwrite() {
 	m.observe()
 	m.rivals++
@@ -394,7 +398,8 @@ func (m *modelledMemories) complete() {
 	}
 }
 
-// TestRepetitionDoesNotRenewItsKey repeats a write that goes to its distributed shard without asking.
+// TestRepetitionDoesNotRenewItsKey repeats a write that goes to its distributed shard without
+// asking.
 func TestRepetitionDoesNotRenewItsKey(t *testing.T) {
 	t.Parallel()
 	_, co, shard := oneShard(t)

@@ -141,7 +141,8 @@ func TestOperationIDIsTheVersion(t *testing.T) {
 
 func homeShard(key string, shards int) int { return commands.ReceiptKeyOf(key).Home(shards) }
 
-// TestRepetitionPassesTheLimitThatItHasReached cuts writes whose first commands fill the collection.
+// TestRepetitionPassesTheLimitThatItHasReached cuts writes whose first commands fill the
+// collection.
 func TestRepetitionPassesTheLimitThatItHasReached(t *testing.T) {
 	t.Parallel()
 	f := func(shards int, distributed bool, write func(context.Context, *Coordinator, api.WriteOptions) error) {

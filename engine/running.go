@@ -24,8 +24,8 @@ import (
 // write, when two attempts run at once, and when other shards take over halfway. In a cluster, a
 // write without an idempotency key gets a temporary one for that last case.
 //
-// A shard answers a write by filter as soon as it has accepted it. The next steps follow at once, so
-// that a crash leaves none of them out.
+// A shard answers a write by filter as soon as it has accepted it. The next steps follow at once,
+// so that a crash leaves none of them out.
 type runningWrite struct {
 	fanout     *fanout
 	collection *catalog.Collection // replaced when its shards are
@@ -196,8 +196,8 @@ func (w *runningWrite) useReceipts() {
 	}
 }
 
-// run applies all steps, and returns a result for each. A step waits for pending writes, or for room
-// among them, only until waitCtx ends.
+// run applies all steps, and returns a result for each. A step waits for pending writes, or for
+// room among them, only until waitCtx ends.
 func (w *runningWrite) run(ctx, waitCtx context.Context) ([]api.UpdateResult, error) {
 	results := make([]api.UpdateResult, 0, len(w.steps))
 	for len(results) < len(w.steps) {
@@ -240,8 +240,8 @@ func (w *runningWrite) runGroup(ctx, waitCtx context.Context, first int) (end in
 	return end, result, err
 }
 
-// errNoReceipts ends a write that cannot be sent again. Only a cluster with an earlier version of the
-// log has such writes.
+// errNoReceipts ends a write that cannot be sent again. Only a cluster with an earlier version of
+// the log has such writes.
 var errNoReceipts = api.Refuse(api.KindClosed, api.CodeShardUnavailable,
 	"the model or the number of shards has changed during the write, and not all nodes are upgraded yet")
 
@@ -308,12 +308,12 @@ func (w *runningWrite) skip(position int) api.UpdateResult {
 	return api.UpdateResult{Pending: !w.collection.Distributed}
 }
 
-// retry is fanout.retry for a function that uses w.collection. It replaces that by the present state
-// if the shards are distributed, because they follow the catalog.
+// retry is fanout.retry for a function that uses w.collection. It replaces that by the present
+// state if the shards are distributed, because they follow the catalog.
 //
 // A write of memories decides by what it reads, and the shards of the main DB stay readable after
-// they were replaced. Only a command that they have accepted shows that its reads were current. Without
-// one, retry returns catalog.ErrStale, and the request begins again.
+// they were replaced. Only a command that they have accepted shows that its reads were current.
+// Without one, retry returns catalog.ErrStale, and the request begins again.
 func (w *runningWrite) retry(ctx context.Context, fn func() error) error {
 	mustBeginAgain := false
 	err := w.fanout.retry(ctx, func() error {

@@ -51,7 +51,7 @@ func (db *DB) Write(ctx context.Context, name string, part Part) (Written, error
 
 // preparePart checks that the shard can take a part, and embeds its texts.
 func (db *DB) preparePart(ctx context.Context, col *catalog.Collection, part *Part) error {
-	// Of prepared operations, only new points need room. The others finish a write that was admitted,
+	// Prepared operations need room only for new points. The others finish a write that was admitted,
 	// or count the uses of memories, which reads do.
 	if part.Prepared || part.Counted {
 		return db.admitWrite(ctx, col, commands.UpsertsFirst(part.Operations)[0])

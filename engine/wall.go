@@ -10,8 +10,8 @@ import (
 
 // The engine has two sides. The node's side is the Coordinator with its parts. The log's side is
 // the DB with its parts. Neither names a type of the other (see TestWall). The node's side calls
-// the other only through mainDB and ShardClient. They also share the catalog and a query.Reader, which the
-// node's side only reads.
+// the other only through mainDB and ShardClient. They also share the catalog and a query.Reader,
+// which the node's side only reads.
 
 // mainDB is what a Coordinator needs from the main DB of its node.
 type mainDB interface {

@@ -8,8 +8,8 @@ import (
 )
 
 // Number identifies an item of a write, wherever its shard is. A write consists of steps, which are
-// usually the operations of a client. The upper half of a Number is the position of the item's step,
-// and the lower half is the item's place in that step.
+// usually the operations of a client. The upper half of a Number is the position of the item's
+// step, and the lower half is the item's place in that step.
 type Number uint64
 
 const placeBits = 32
@@ -75,7 +75,8 @@ func (n Numbered) Divide(items int) (head, tail Numbered) {
 }
 
 // Split distributes the items among some parts, and keeps their order. partOf gets each item in
-// turn, and returns the index of its part, or -1 to drop it. Parts have no operations without items.
+// turn, and returns the index of its part, or -1 to drop it. Parts have no operations without
+// items.
 func (n Numbered) Split(parts int, partOf func(api.PointID, Number) int) []Numbered {
 	builders := make([]builder, parts)
 	numbers := n.Numbers

@@ -15,8 +15,9 @@ import (
 // A Receipt says what a shard has applied of a write. The shard keeps it as the content of an
 // idempotency record.
 //
-// It speaks of items and their ids, and not of shards. So it stays true when other shards take over,
-// and the union of two receipts is a receipt. This rests on two rules for the sender of a write:
+// It speaks of items and their ids, and not of shards. So it stays true when other shards take
+// over, and the union of two receipts is a receipt. This rests on two rules for the sender of a
+// write:
 //
 //   - It sends a shard its items in the order of their numbers. So one number says which items of
 //     the shard's slice are done.
@@ -130,8 +131,8 @@ func (r *Receipt) LeftFilter(step int) *api.Filter {
 	return &api.Filter{MustNot: done}
 }
 
-// Ended reports whether a step is done for all points: all shards of one division of the points have
-// ended it, or a shard has begun a later step.
+// Ended reports whether a step is done for all points: all shards of one division of the points
+// have ended it, or a shard has begun a later step.
 func (r *Receipt) Ended(step int) bool {
 	end := StartOf(step + 1)
 	ended := map[uint32]uint32{} // the number of slices, by their total
@@ -244,8 +245,8 @@ func (k ReceiptKey) Home(shards int) int {
 	return int(r.Fixed64() % uint64(shards))
 }
 
-// TemporaryLifetime is how long a shard keeps the receipt of a write whose key the server has chosen.
-// No request lasts as long.
+// TemporaryLifetime is how long a shard keeps the receipt of a write whose key the server has
+// chosen. No request lasts as long.
 const TemporaryLifetime = 2 * api.MaxTimeout
 
 // Request says to which write a command belongs, and what the command adds to its receipt.

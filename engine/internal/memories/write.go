@@ -140,8 +140,8 @@ func (w *Write) commit(ctx context.Context, writers Writers, request Writer, ops
 	return err
 }
 
-// Progress reports whether an earlier attempt has recorded a plan, and whether one has completed the
-// request. In that case it sets w.Results. It changes nothing, and needs no points.
+// Progress reports whether an earlier attempt has recorded a plan, and whether one has completed
+// the request. In that case it sets w.Results. It changes nothing, and needs no points.
 func (w *Write) Progress(ctx context.Context, writers Writers) (planned, done bool, err error) {
 	earlier, err := w.readProgress(ctx, writers)
 	w.Results = earlier.results

@@ -17,9 +17,9 @@ import (
 )
 
 // Moved returns where a record under a former key is after its shard was replaced: the key under
-// which it is stored now, and the index of the new shard that has it. The argument record is the key in the
-// replaced shard. The new key also depends on the number of that shard, because several shards may
-// have an idempotency record for the same request.
+// which it is stored now, and the index of the new shard that has it. The argument record is the
+// key in the replaced shard. The new key also depends on the number of that shard, because several
+// shards may have an idempotency record for the same request.
 func Moved(record [16]byte, shard uint32, shards int) (key [16]byte, shardIndex int) {
 	h := xxh3.Hash128Seed(record[:], uint64(shard))
 	return h.Bytes(), int(h.Lo % uint64(shards))
