@@ -14,6 +14,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/shard"
 	"github.com/vectord/vectord/internal/backend"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -139,7 +140,7 @@ func (co *Coordinator) awaitVectors(ctx context.Context, w *documents.Write, beg
 			}
 		}
 		if service.Sleep(ctx, min(vectorPollMin+time.Since(since)/8, vectorPollMax)) != nil {
-			return nil, api.Errorf(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
+			return nil, effect.Unfinished(api.KindTimeout, "the documents are stored, but the request has ended before they were embedded")
 		}
 	}
 	return nil, nil

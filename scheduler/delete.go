@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/journal"
 )
@@ -43,7 +44,7 @@ func (s *Scheduler) deleteOthers(ctx context.Context, runs map[api.TaskID]bool, 
 }
 
 func errRunsLeft() error {
-	return api.Errorf(api.KindTimeout, "with_run: some tasks are not deleted yet, repeat the request with a longer timeout")
+	return effect.Unfinished(api.KindTimeout, "with_run: some tasks are not deleted yet, repeat the request with a longer timeout")
 }
 
 // visitRuns calls fn at least once for each task of some runs, within the caller's queues. It

@@ -7,6 +7,7 @@ import (
 	"github.com/valyala/fasthttp"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -54,7 +55,7 @@ func (a *purgeAPI) purge(r *request) error {
 	err = r.await(func(ctx context.Context) (err error) {
 		for requested, done := p.RequestedAt, false; !done && err == nil; {
 			if service.Sleep(ctx, purgePollInterval) != nil {
-				return api.Errorf(api.KindTimeout, "the purge is not complete yet, and continues: see GET /purge")
+				return effect.Unfinished(api.KindTimeout, "the purge is not complete yet, and continues: see GET /purge")
 			}
 			if p, err = a.purger.PurgeStatus(ctx); err == nil {
 				done, err = p.Done(requested)

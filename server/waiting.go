@@ -57,9 +57,9 @@ func (r *request) watchClient(cancel context.CancelFunc) (stop func()) {
 }
 
 // waitFor returns a context that ends after d or when the server shuts down. If d is not 0, it also
-// calls startWaiting. The context has the request's budget of memory.
+// calls startWaiting. The context has the request's budget of memory and its record of effects.
 func (r *request) waitFor(d time.Duration) (ctx context.Context, done context.CancelFunc, err error) {
-	limited, cancel := r.attempt.limit(r.reserved.budgetIn(r.serving), time.Now().Add(d))
+	limited, cancel := r.attempt.limit(r.effects.In(r.reserved.budgetIn(r.serving)), time.Now().Add(d))
 	if d == 0 {
 		return limited, cancel, nil
 	}

@@ -30,6 +30,12 @@ func NotAccepted(reason any) error { return newError(api.KindTimeout, api.Effect
 // Unknown returns the error of a write that may have taken effect, or may still do so.
 func Unknown(kind api.Kind, reason any) error { return newError(kind, api.EffectUnknown, reason) }
 
+// Unfinished returns the error of a request that has stopped waiting for work that it has begun.
+// The text must tell what is done, or continues.
+func Unfinished(kind api.Kind, format string, args ...any) error {
+	return &api.Error{Kind: kind, Effect: api.EffectUnknown, Text: fmt.Sprintf(format, args...)}
+}
+
 // A Record knows whether a request, or a part of one, may have had an effect so far.
 type Record struct {
 	parent   *Record // of the request that this part belongs to; nil: none
@@ -44,6 +50,11 @@ func Track(ctx context.Context) (context.Context, *Record) {
 	parent, _ := ctx.Value(recordKey{}).(*Record)
 	r := &Record{parent: parent}
 	return context.WithValue(ctx, recordKey{}, r), r
+}
+
+// In returns a context whose notes go to r.
+func (r *Record) In(ctx context.Context) context.Context {
+	return context.WithValue(ctx, recordKey{}, r)
 }
 
 // Aside returns the context for work that only prepares a request and changes none of its data,
@@ -94,7 +105,11 @@ func (r *Record) Judge(err error) error {
 	}
 
 	if promisesNothingHappened(own) {
-		return &judged{newError(api.KindTimeout, api.EffectUnknown, "it was interrupted after a part of it"), err}
+		reason := "it was interrupted after a part of it"
+		if own.Kind == api.KindOverloaded { // the texts of the others may deny any effect
+			reason += ": " + err.Error()
+		}
+		return &judged{newError(api.KindTimeout, api.EffectUnknown, reason), err}
 	}
 
 	whole := *own

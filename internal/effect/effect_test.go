@@ -52,6 +52,11 @@ func TestErrorIsTrueForTheWholeRequest(t *testing.T) {
 	if err := after(nil, missing); !errors.Is(err, missing) || err.Error() != "missing" {
 		t.Errorf("a refusal after an effect is %q, want the refusal itself", err)
 	}
+	for _, cause := range []error{overloaded, Unfinished(api.KindTimeout, "do not stop the node")} {
+		if err := after(nil, cause); !strings.HasSuffix(err.Error(), cause.Error()) {
+			t.Errorf("%q lacks its cause %q", err, cause)
+		}
+	}
 	if api.EffectOf(missing) != api.EffectNone {
 		t.Error("Judge has changed the error that it got")
 	}

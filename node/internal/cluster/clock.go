@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -137,10 +138,13 @@ func (m *Member) SetTime(ctx context.Context, action TimeAction) (logs int, err 
 	for _, peer := range members {
 		changed, err := m.setTimeAt(ctx, peer, action)
 		logs += changed
+		if changed > 0 {
+			effect.Note(ctx, nil)
+		}
 		if err != nil && failed == nil {
 			failed = fmt.Errorf("node %s: %w", peer.ID, err)
 			if errors.Is(err, transport.ErrUnreachable) {
-				failed = api.Errorf(api.KindClosed,
+				failed = effect.Unfinished(api.KindClosed,
 					"node %s does not answer, so logs that only this node has are unchanged: repeat this when it is back", peer.ID)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/node/internal/replica"
 	"github.com/vectord/vectord/replication/raftgroup"
@@ -363,7 +364,7 @@ func (m *Manager) Recover(ctx context.Context, shard uint32, acceptLoss bool) er
 		_, err = m.callNode(ctx, v.best.Node, body)
 	}
 	if err == nil && !m.awaitLeader(ctx, v.ShardPlacement) {
-		return api.Errorf(api.KindTimeout, "node %d is still recovering %s, and continues to do so",
+		return effect.Unfinished(api.KindTimeout, "node %d is still recovering %s, and continues to do so",
 			v.best.Node, v.title())
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/health"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -127,9 +128,9 @@ func (m *Member) AwaitRemoval(ctx context.Context, id uint64) error {
 		select {
 		case <-time.After(leaveInterval):
 		case <-m.stop.Done():
-			return api.Errorf(api.KindClosed, "the server is shutting down, and the removal continues")
+			return effect.Unfinished(api.KindClosed, "the server is shutting down, and the removal continues")
 		case <-ctx.Done():
-			return api.Errorf(api.KindTimeout,
+			return effect.Unfinished(api.KindTimeout,
 				"node %d is still a member, with %d copies: the removal continues, so do not stop the node yet",
 				id, h.Node(id).Copies)
 		}
