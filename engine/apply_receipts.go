@@ -14,9 +14,11 @@ import (
 // recorded is what a shard knows about other attempts of a command.
 type recorded struct {
 	receipt commands.Receipt
-	found   bool // the shard has a receipt
-	ended   bool // the command has nothing left to do
-	skipped int  // of its first items, by a former key; may exceed their number
+	found   bool  // the shard has a receipt
+	time    int64 // of the receipt's record
+	hasAll  bool  // the receipt has all that the command would change
+	ended   bool  // the command has nothing left to do
+	skipped int   // of its first items, by a former key; may exceed their number
 }
 
 // earlier returns what the entry's shard has recorded of a write. It also returns the refusal if an
@@ -55,7 +57,7 @@ func (a *Applier) addReceipt(r *recorded, q *commands.Request) (refusal, err err
 	if damage != nil || record.Fingerprint != q.Fingerprint {
 		return commands.ErrKeyReused, nil
 	}
-	r.receipt, r.found = receipt, true
+	r.receipt, r.found, r.time = receipt, true, record.Time
 	return nil, nil
 }
 
@@ -99,22 +101,25 @@ func (a *Applier) recordReceipt(col *catalog.Collection, w *commands.Write, earl
 	case result.done < len(w.Numbers):
 		progress.Next = w.Numbers[result.done]
 	}
+	// After a resharding, a command may add a wider slice to the receipt although it changes nothing.
 	advanced := receipt.Add(progress)
-	if advanced {
+	if advanced && !earlier.hasAll {
 		receipt.Index = max(receipt.Index, a.entry.Index)
 	}
 	if !result.cut {
 		receipt.Outcome = commands.EncodeOutcome(refusal, w.Result)
 	}
 	result.index, result.next = receipt.Index, receipt.Next(q.Slice)
-	if earlier.found && !advanced && len(receipt.Outcome) == 0 { // a repetition does not renew its key
+	if earlier.found && !advanced && len(receipt.Outcome) == 0 {
 		return
 	}
 
 	// All records expire at the same age, so a temporary one begins old.
-	age := commands.RecordLifetime - q.Lifetime()
-	a.putRecord(col, a.entry.Group, q.Key,
-		storage.IdempotencyRecord{Time: a.entry.Time - age.Milliseconds(), Fingerprint: q.Fingerprint, Result: receipt.Encode()})
+	since := a.entry.Time - (commands.RecordLifetime - q.Lifetime()).Milliseconds()
+	if earlier.hasAll { // a repetition does not renew its key
+		since = earlier.time
+	}
+	a.putRecord(col, a.entry.Group, q.Key, storage.IdempotencyRecord{Time: since, Fingerprint: q.Fingerprint, Result: receipt.Encode()})
 }
 
 // takeRecord stores an idempotency record of a shard that the shard of a group replaces. Several of

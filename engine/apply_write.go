@@ -45,6 +45,7 @@ func (a *Applier) write(w *commands.Write) (value any, refusal, err error) {
 	}
 
 	ops, positionOf := earlier.left(w)
+	earlier.hasAll = len(earlier.receipt.Done) > 0 && len(w.Numbers) > 0 && len(ops) == 0 && len(w.Result) == 0
 	fits, err := a.adaptToModels(w, ops)
 	if err != nil {
 		return nil, nil, err

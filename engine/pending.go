@@ -221,7 +221,7 @@ func (a *Applier) filteredWrite(w *commands.FilteredWrite) (value any, refusal, 
 	}
 
 	q := w.Request
-	if earlier.ended || q != nil && earlier.receipt.Next(q.Slice) >= q.Next {
+	if earlier.ended || q != nil && (earlier.receipt.Next(q.Slice) >= q.Next || earlier.receipt.Ended(q.Next.Step()-1)) {
 		// The other attempt may still be pending. Its id is known only if no later step has followed.
 		result := earlier.result()
 		result.pending = []uint64{result.index, 0}

@@ -416,6 +416,26 @@ func TestRepetitionDoesNotRenewItsKey(t *testing.T) {
 	}
 }
 
+// TestRepetitionAfterMergeHasTheFirstID repeats a write that two shards have applied, when one has
+// replaced them.
+func TestRepetitionAfterMergeHasTheFirstID(t *testing.T) {
+	t.Parallel()
+	for _, op := range []api.Operation{pointsTo(10), {Kind: api.OpSetPayload, Filter: valued("n", 1), Payload: []byte(`{"a":1}`)}} {
+		c, co, _ := oneShard(t)
+		var ids []uint64
+		for _, shards := range []int{2, 1} {
+			c.reshard(shards, func() {})
+			results, err := co.Write(t.Context(), "c", cloned([]api.Operation{op}), api.WriteOptions{IdempotencyKey: "key"})
+			testutil.Must(t, err)
+			ids = append(ids, results[0].OperationID)
+		}
+
+		if ids[1] != ids[0] {
+			t.Errorf("%v: got the ids %v, want the first one twice", op.Kind, ids)
+		}
+	}
+}
+
 // BenchmarkReshardWithReceipts measures what the receipts of keyed writes add to a resharding.
 func BenchmarkReshardWithReceipts(b *testing.B) {
 	const writes = 5000

@@ -192,15 +192,6 @@ func firstOutcome(refusal error, done bool, recorded error) error {
 	return recorded
 }
 
-// firstResults returns the results of a repeated request whose last operation had the given id.
-func firstResults(ops []api.Operation, id uint64) []api.UpdateResult {
-	results := make([]api.UpdateResult, len(ops))
-	if len(ops) > 0 {
-		results[len(ops)-1].OperationID = id
-	}
-	return results
-}
-
 // prepareUpsert checks an operation that adds points for a completed task or for a write of
 // memories, and gives its vectors the form that the collection stores.
 func (co *Coordinator) prepareUpsert(ctx context.Context, col *catalog.Collection, ops []api.Operation) error {
