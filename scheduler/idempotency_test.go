@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"strings"
 	"testing"
 
 	"github.com/vectord/vectord/api"
@@ -147,5 +148,12 @@ func TestRepeatedSubmissionNeedsNoChecks(t *testing.T) {
 		})
 		f("the model fails")
 		h.close()
+	}
+}
+
+func TestOnlyTaskIsRefusedForItsKey(t *testing.T) {
+	out := newHarness(t).submit("q", api.NewTask{IdempotencyKey: strings.Repeat("k", 256)})
+	if api.KindOf(out.Err) != api.KindUnprocessable {
+		t.Errorf("got %+v, want a refusal", out)
 	}
 }

@@ -85,7 +85,7 @@ func Backoff(b api.Backoff, id api.TaskID, attempt, series int) int64 {
 // NewTaskIDs returns n ascending ids of version 7 (RFC 9562) for one moment.
 func NewTaskIDs(millis int64, n int) []api.TaskID {
 	ids := make([]api.TaskID, n)
-	random := make([]byte, 10*n)
+	random := make([]byte, 10*max(n, 1))
 	rand.Read(random)                                  // never fails
 	counter := binary.BigEndian.Uint16(random) & 0x3ff // in the lower quarter of its 12 bits, to leave room for n more
 	for i := range ids {
