@@ -250,7 +250,7 @@ func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (
 	c, err := k.read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.Errorf(api.KindNotFound, "data directory %q has no checkpoint from before an upgrade. "+
-			"A server removes it after a week, in a purge, or when the disk is full: restore a backup instead", dir)
+			"A completed rollback removes it. So does the server after a week, in a purge, or when the disk is full", dir)
 	}
 	if err != nil {
 		return fmt.Errorf("read the checkpoint of data directory %q: %w", dir, err)

@@ -16,7 +16,8 @@ type rollbackCmd struct {
 func (rollbackCmd) Help() string {
 	return `Before a new version migrates its data, it keeps a checkpoint of them for a week. This command goes back to it, so that
 the previous version opens the directory again. All writes since the upgrade are lost, and data that were deleted since come
-back. In a cluster, stop all servers and run it for each of them. If the command is interrupted, run it again.
+back. In a cluster, stop all servers, run it for each of them, and start them all at once. The cluster continues with the
+newest of their checkpoints. If the command is interrupted, run it again.
 
     vectord rollback --data-dir /var/lib/vectord --accept-loss`
 }
@@ -35,7 +36,8 @@ func (c *rollbackCmd) Run(s *session) error {
 		return err
 	}
 
-	_, err = fmt.Fprintf(s.Stdout, "%s is back at its state of %s, and all later writes are lost: start the previous version of vectord\n",
+	_, err = fmt.Fprintf(s.Stdout, "%s is back at its state of %s, and all later writes are lost: start the previous version of vectord. "+
+		"In a cluster, start all nodes at once; they continue with the newest of their states\n",
 		c.DataDir, since)
 	return err
 }
