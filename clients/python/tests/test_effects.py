@@ -194,6 +194,20 @@ def test_cut_memories_go_on(client, hasty, proxy, queue):
     assert len(list(memories.list())) == 1010
 
 
+def test_memories_under_a_taken_key_may_be_stored(client, queue):
+    notes = [{"text": f"note {i}", "vector": [1, i]} for i in range(1001)]
+    memories = client.memories(queue)
+    memories.create(2)
+    memories.add_many(notes[:3], idempotency_key="k")
+
+    with pytest.raises(vectord.InvalidRequest) as raised:
+        memories.add_many(notes, idempotency_key="k")
+    error = raised.value
+    assert (error.code, error.effect, counts(error)) == ("idempotency_key_reused", "none", (0, 1001, 0))
+    assert error.resume is None
+    assert "resume" not in error.__notes__[0]
+
+
 @needs_model
 def test_cut_documents_go_on(client, hasty, proxy, queue):
     names = [f"{i}.txt" for i in range(1001)]

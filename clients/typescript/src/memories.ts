@@ -1,5 +1,5 @@
 import {type Duration, toSeconds} from './duration.js';
-import {Conflict, invalid, NotFound} from './errors.js';
+import {Conflict, invalid, InvalidRequest, NotFound} from './errors.js';
 import {fromServer} from './json.js';
 import {Progress, type StopOptions} from './progress.js';
 import {encodeBody, newKey, pathOf, type Transport} from './transport.js';
@@ -196,7 +196,7 @@ export class Memories {
 
     /**
      * Stores many memories. With an `idempotencyKey`, a second call with the same memories stores
-     * only the missing ones.
+     * only the missing ones. Other or further memories need another key.
      *
      * An error has the results so far in `stored`, and its `resume()` stores the others.
      */
@@ -227,7 +227,12 @@ export class Memories {
                 if (progress.missing(positions).length === 0) continue;
                 const headers = {'Idempotency-Key': `${encodeURIComponent(key)}/${positions[0]}`};
                 const options = {content, headers, ...progress.sending(positions)};
-                progress.store(positions, (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, options)).memories);
+                try {
+                    progress.store(positions, (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, options)).memories);
+                } catch (error) {
+                    if (error instanceof InvalidRequest && error.code === 'idempotency_key_reused') progress.loseKey();
+                    throw error;
+                }
             }
             return progress.results();
         };

@@ -16,6 +16,7 @@ export class Progress<Result> {
     readonly stored = new Map<number, Result>();
     /** An item stays unknown until it is stored, whatever refuses it later. */
     private readonly doubted = new Set<number>();
+    private keyIsTaken = false;
     private signal: AbortSignal | undefined;
 
     constructor(
@@ -43,6 +44,14 @@ export class Progress<Result> {
         for (const i of positions) this.doubted.add(i);
     }
 
+    /**
+     * Notes that another call has used the key. That call may have stored any missing item, also an
+     * unsent one, and this call cannot go on.
+     */
+    loseKey(): void {
+        this.keyIsTaken = true;
+    }
+
     /** Returns the options of the request for some items. */
     sending(positions: readonly number[]): Pick<SendOptions, 'signal' | 'onUnknown'> {
         return {signal: this.signal, onUnknown: () => this.doubt(positions)};
@@ -62,14 +71,14 @@ export class Progress<Result> {
     private describe(error: unknown, resume: (options?: StopOptions) => Promise<unknown>): unknown {
         const unknown = new Map<number, unknown>();
         const notStored = new Map<number, unknown>();
-        for (const i of this.missing()) (this.doubted.has(i) ? unknown : notStored).set(i, this.items[i]);
+        for (const i of this.missing()) (this.keyIsTaken || this.doubted.has(i) ? unknown : notStored).set(i, this.items[i]);
 
-        setEffect(error, this.stored.size + unknown.size > 0 ? 'unknown' : 'none');
+        setEffect(error, this.stored.size + this.doubted.size > 0 ? 'unknown' : 'none');
         const stored = new Map([...this.stored].sort(([a], [b]) => a - b));
         Object.assign(error as object, {stored, idempotencyKey: this.idempotencyKey});
 
         // These are not enumerable, so that a log of the error does not show the items.
-        for (const [name, value] of Object.entries({unknown, notStored, resume})) {
+        for (const [name, value] of Object.entries({unknown, notStored, resume: this.keyIsTaken ? undefined : resume})) {
             Object.defineProperty(error, name, {value, configurable: true});
         }
         return error;

@@ -159,6 +159,16 @@ test('cut memories go on', async (t) => {
     assert.equal((await Array.fromAsync(memories.list())).length, 1010);
 });
 
+test('memories under a taken key may be stored', async () => {
+    const notes = Array.from({length: 1001}, (_, i) => ({text: `note ${i}`, vector: [1, i]}));
+    const memories = client.memories('taken');
+    await memories.create({size: 2});
+    await memories.addMany(notes.slice(0, 3), {idempotencyKey: 'k'});
+
+    const error = await errorOf(memories.addMany(notes, {idempotencyKey: 'k'}));
+    assert.deepEqual([error.code, error.effect, counts(error), error.resume], ['idempotency_key_reused', 'none', [0, 1001, 0], undefined]);
+});
+
 test('cut documents go on', needsModel, async (t) => {
     const {proxy, hasty} = await behindProxy(t);
     const names = Array.from({length: 1001}, (_, i) => `${i}.txt`);

@@ -19,6 +19,7 @@ class Progress(Generic[R]):
         self.idempotency_key = idempotency_key
         self.stored: dict[int, R] = {}
         self._doubted: set[int] = set()  # an item stays unknown until it is stored, whatever refuses it later
+        self._key_is_taken = False
 
     def results(self) -> list[R]:
         """Returns the results of all items, which must be stored."""
@@ -35,6 +36,11 @@ class Progress(Generic[R]):
     def doubt(self, positions: Iterable[int]) -> None:
         """Notes that items may be stored."""
         self._doubted.update(positions)
+
+    def lose_key(self) -> None:
+        """Notes that another call has used the key. That call may have stored any missing item,
+        also an unsent one, and this call cannot go on."""
+        self._key_is_taken = True
 
     @contextlib.contextmanager
     def sending(self, positions: Iterable[int]) -> Generator[None]:
@@ -64,18 +70,21 @@ class Progress(Generic[R]):
 
     def _describe(self, error: BaseException, go_on: Callable[[], object]) -> None:
         missing = self.missing(range(len(self.items)))
-        unknown = {i: self.items[i] for i in missing if i in self._doubted}
-        not_stored = {i: self.items[i] for i in missing if i not in self._doubted}
+        unknown = {i: self.items[i] for i in missing if self._key_is_taken or i in self._doubted}
+        not_stored = {i: self.items[i] for i in missing if i not in unknown}
         vars(error).update(
             stored=dict(sorted(self.stored.items())),
             unknown=unknown,
             not_stored=not_stored,
             idempotency_key=self.idempotency_key,
-            resume=Resume(go_on),
+            resume=None if self._key_is_taken else Resume(go_on),
         )
 
         if len(self.items) > 1:
+            advice = "The error's resume() goes on from there."
+            if self._key_is_taken:
+                advice = "Another call has used the key, so check what it has stored."
             error.add_note(
                 f"Of {len(self.items):,} items, {len(self.stored):,} are stored, {len(unknown):,} may be, "
-                f"and {len(not_stored):,} are not. The error's resume() goes on from there."
+                f"and {len(not_stored):,} are not. {advice}"
             )

@@ -109,7 +109,7 @@ class Memories:
         self, memories: Iterable[NewMemory], *, dedup: Dedup | None = None, idempotency_key: str | None = None
     ) -> Stored:
         """Stores many memories. With an `idempotency_key`, a second call with the same memories
-        stores only the missing ones.
+        stores only the missing ones. Other or further memories need another key.
 
         An error has the results so far in `stored`, and its `resume()` stores the others.
         """
@@ -143,7 +143,12 @@ class Memories:
                         continue
                     with progress.sending(batch):
                         headers = {"Idempotency-Key": f"{quote(progress.idempotency_key or '')}/{batch.start}"}
-                        answer = self._transport.call("PUT", self._path, _Stored, body, headers=headers)
+                        try:
+                            answer = self._transport.call("PUT", self._path, _Stored, body, headers=headers)
+                        except errors.InvalidRequest as error:
+                            if error.code == "idempotency_key_reused":
+                                progress.lose_key()
+                            raise
                         progress.store(batch, answer.memories)
             return finish(progress.results())
 
