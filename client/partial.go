@@ -75,7 +75,22 @@ func (m manyItems[T, R]) resume(ctx context.Context, earlier []R) ([]R, error) {
 		refusal := m.errIn(&results[i])
 		*refusal = afterLoss(*refusal, mayHaveEffect(*m.errIn(&earlier[i])))
 	}
-	return m.finish(results, err)
+	return m.finish(results, withOrigin(err, positions))
+}
+
+// withOrigin adds to the refusal of a request where in the call its items begin, because the server
+// names them by their positions in the request.
+func withOrigin(err error, positions []int) error {
+	n := len(positions)
+	if StatusOf(err) == 0 || n == 0 || positions[n-1] < n {
+		return err
+	}
+
+	gaps := ""
+	if positions[n-1]-positions[0] >= n {
+		gaps = ", and skip the stored items"
+	}
+	return fmt.Errorf("%w (positions in this message count from item %d%s)", err, positions[0], gaps)
 }
 
 // finish returns what the caller gets. If the call succeeds, but the effect on an item is unknown,

@@ -75,6 +75,26 @@ func TestSubmitResumesUnderItsKeys(t *testing.T) {
 	}
 }
 
+func TestResumeSaysWherePositionsBegin(t *testing.T) {
+	const (
+		accepted = `{"task_id":"01a20edb-0459-718d-898d-8548cd753421"}`
+		late     = `{"error":"late","effect":"unknown","http_status":408}`
+	)
+	f := func(items, positions, want string) {
+		t.Helper()
+		c, _ := scripted(t, responds(200, `{"result":{"tasks":[`+items+`]}}`), refusesWith(400, "none"))
+		got, err := c.Tasks().Submit(t.Context(), "q", make([]api.NewTask, 3))
+		testutil.Must(t, err)
+
+		_, err = checkPartial[api.Submitted](t, got[2].Err, positions).Resume(t.Context())
+		if StatusOf(err) != http.StatusBadRequest || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
+		}
+	}
+	f(accepted+","+late+","+late, "[0] [1 2] []", "count from item 1)")
+	f(late+","+accepted+","+late, "[1] [0 2] []", "count from item 0, and skip the stored items)")
+}
+
 func TestCallsResume(t *testing.T) {
 	done := responds(200, `{"result":{}}`)
 	c, bodies := scripted(t, done, breaksWith(io.ErrUnexpectedEOF), done, done)

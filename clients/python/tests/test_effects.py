@@ -227,6 +227,28 @@ def test_cut_documents_go_on(client, hasty, proxy, queue):
     assert not list(client.documents(queue).list())
 
 
+def test_a_refusal_says_where_its_positions_begin():
+    def f(call, want, *answers):
+        client, _ = scripted(*answers, refusal(400, "none"))
+        with pytest.raises(vectord.InvalidRequest) as raised:
+            call(client)
+        assert str(raised.value) == raised.value.message == want
+
+    later = "no (positions in this message count from item 1000)"
+    submit = lambda count: lambda client: client.tasks.submit_many("q", [{}] * count)
+    stored, full = {"task_id": "a"}, {"error": "full", "effect": "none", "http_status": 429}
+    memory = {"id": 1, "status": "created"}
+
+    f(submit(1001), "no")
+    f(submit(1001), later, result({"tasks": [stored] * 1000}))
+    gaps = "no (positions in this message count from item 0, and skip the stored items)"
+    f(submit(3), gaps, result({"tasks": [full, stored, full]}))
+    notes = [{"text": "a"}] * 1001
+    f(lambda client: client.memories("c").add_many(notes), later, result({"memories": [memory] * 1000}))
+    f(lambda client: client.documents("c").delete(*["a"] * 1001), later, result({"deleted": 1}))
+    f(lambda client: client.tasks.change("cancel", queue="q"), "no", result({"changed": 5, "next_after": "t"}))
+
+
 def test_a_change_goes_on():
     client, requests = scripted(result({"changed": 5, "next_after": "t"}), refusal(507, "none"), result({"changed": 2}))
     with pytest.raises(vectord.VectordError) as raised:

@@ -164,8 +164,9 @@ export class Documents {
         const store = async () => {
             for (const {positions, content} of requests) {
                 if (progress.missing(positions).length === 0) continue;
-                const options = {content, query: {wait}, waitMs: wait ? vectorsWaitMs : 0, ...progress.sending(positions)};
-                progress.store(positions, (await this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, options)).documents);
+                const request = {content, query: {wait}, waitMs: wait ? vectorsWaitMs : 0};
+                const answer = await progress.sendBatch(positions, (options) => this.transport.call<{documents: StoredDocument[]}>('PUT', this.path, {...request, ...options}));
+                progress.store(positions, answer.documents);
             }
             return progress.results();
         };
@@ -223,7 +224,7 @@ export class Documents {
         const deleteMissing = async () => {
             for (const batch of slices(progress.missing(), batchMax)) {
                 const some = batch.map((i) => all[i] as string);
-                const answer = await this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body: {names: some}, ...progress.sending(batch)});
+                const answer = await progress.sendBatch(batch, (options) => this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body: {names: some}, ...options}));
                 deleted += answer.deleted;
                 progress.store(batch, some);
             }

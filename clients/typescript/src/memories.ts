@@ -2,7 +2,7 @@ import {type Duration, toSeconds} from './duration.js';
 import {Conflict, invalid, InvalidRequest, NotFound} from './errors.js';
 import {fromServer} from './json.js';
 import {Progress, type StopOptions} from './progress.js';
-import {encodeBody, newKey, pathOf, type Transport} from './transport.js';
+import {encodeBody, newKey, pathOf, type SendOptions, type Transport} from './transport.js';
 
 export const batchMax = 1000; // memories or documents in one request
 const batchCharactersMax = 250_000; // of their texts, unless there is only one
@@ -226,9 +226,9 @@ export class Memories {
             for (const {positions, content} of requests) {
                 if (progress.missing(positions).length === 0) continue;
                 const headers = {'Idempotency-Key': `${encodeURIComponent(key)}/${positions[0]}`};
-                const options = {content, headers, ...progress.sending(positions)};
+                const send = (options: SendOptions) => this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, {content, headers, ...options});
                 try {
-                    progress.store(positions, (await this.transport.call<{memories: StoredMemory[]}>('PUT', this.path, options)).memories);
+                    progress.store(positions, (await progress.sendBatch(positions, send)).memories);
                 } catch (error) {
                     if (error instanceof InvalidRequest && error.code === 'idempotency_key_reused') progress.loseKey();
                     throw error;

@@ -1,6 +1,6 @@
 /* Notes how far a call of several requests has come, so that it can go on after an error. */
 
-import {setEffect} from './errors.js';
+import {refusal, setEffect, VectordError} from './errors.js';
 import type {SendOptions} from './transport.js';
 
 export interface StopOptions {
@@ -55,6 +55,23 @@ export class Progress<Result> {
     /** Returns the options of the request for some items. */
     sending(positions: readonly number[]): Pick<SendOptions, 'signal' | 'onUnknown'> {
         return {signal: this.signal, onUnknown: () => this.doubt(positions)};
+    }
+
+    /**
+     * Makes a request that lists some items. The server names them by their positions in that list,
+     * so its refusal gets a remark on where the list begins.
+     */
+    async sendBatch<T>(positions: readonly number[], send: (options: SendOptions) => Promise<T>): Promise<T> {
+        try {
+            return await send(this.sending(positions));
+        } catch (error) {
+            const [first = 0, last = 0] = [positions[0], positions.at(-1)];
+            if (!(error instanceof VectordError) || error.status === undefined || last < positions.length) throw error;
+
+            // A new error, because the stack of this one has the old message.
+            const gaps = last - first >= positions.length ? ', and skip the stored items' : '';
+            throw refusal(`${error.message} (positions in this message count from item ${first}${gaps})`, error);
+        }
     }
 
     /** Calls `goOn`, which sends the missing items. Its error gets the progress, and can call it again. */

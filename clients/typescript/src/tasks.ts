@@ -205,7 +205,7 @@ export class Tasks<T = AnyTasks> {
         for (let attempt = 1; ; attempt++) {
             const missing = progress.missing(batch);
             const content = `{"tasks":[${missing.map((i) => bodies[i]).join()}]}`;
-            const {tasks} = await this.transport.call<{tasks: Submitted[]}>('POST', path, {content, ...progress.sending(missing)});
+            const {tasks} = await progress.sendBatch(missing, (options) => this.transport.call<{tasks: Submitted[]}>('POST', path, {content, ...options}));
             const error = noteAnswers(progress, missing, tasks);
 
             const wanted = Math.max(0, ...tasks.map(({retryAfterMs = 0}) => retryAfterMs));

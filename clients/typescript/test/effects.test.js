@@ -187,6 +187,26 @@ test('cut documents go on', needsModel, async (t) => {
     assert.deepEqual(await Array.fromAsync(client.documents('papers').list()), []);
 });
 
+test('a refusal says where its positions begin', async () => {
+    async function f(call, want, ...answers) {
+        const error = await errorOf(call(scripted(...answers, refusal(400, 'none')).client));
+        assert.deepEqual([error.name, error.status, error.message], ['InvalidRequest', 400, want]);
+        assert.ok(error.stack.includes(want));
+    }
+    const later = 'no (positions in this message count from item 1000)';
+    const submit = (count) => (client) => client.tasks.submitMany('q', Array(count).fill({}));
+    const [stored, full] = [{task_id: 'a'}, {error: 'full', effect: 'none', http_status: 429}];
+    const thousand = Array(1000).fill(stored);
+
+    await f(submit(1001), 'no');
+    await f(submit(1001), later, result({tasks: thousand}));
+    await f(submit(3), 'no (positions in this message count from item 0, and skip the stored items)', result({tasks: [full, stored, full]}));
+    await f((client) => client.memories('c').addMany(Array(1001).fill({text: 'a'})), later, result({memories: thousand}));
+    await f((client) => client.documents('c').addMany(Array(1001).fill({name: 'a', text: 'a'})), later, result({documents: thousand}));
+    await f((client) => client.documents('c').delete(Array(1001).fill('a')), later, result({deleted: 1}));
+    await f((client) => client.tasks.change('cancel', {queue: 'q'}), 'no', result({changed: 5, next_after: 't'}));
+});
+
 test('a change goes on', async () => {
     const {client, bodies} = scripted(result({changed: 5, next_after: 't'}), refusal(507, 'none'), result({changed: 2}));
     const error = await errorOf(client.tasks.change('cancel', {queue: 'q'}));

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from typing import Generic, TypeVar
 
 from ._effects import Call, Resume
+from .errors import VectordError
 
 R = TypeVar("R")
 
@@ -53,6 +54,21 @@ class Progress(Generic[R]):
         finally:
             if call.unknown or (call.accepted and not noted):
                 self.doubt(positions)
+
+    @contextlib.contextmanager
+    def sending_batch(self, positions: Sequence[int]) -> Generator[None]:
+        """Is `sending` for a request that lists its items. The server names them by their positions
+        in that list, so its refusal gets a remark on where the list begins."""
+        try:
+            with self.sending(positions):
+                yield
+        except VectordError as error:
+            if error.status is not None and positions[-1] >= len(positions):
+                has_gaps = positions[-1] - positions[0] >= len(positions)
+                gaps = ", and skip the stored items" if has_gaps else ""
+                error.message += f" (positions in this message count from item {positions[0]}{gaps})"
+                error.args = (error.message,)
+            raise
 
     @contextlib.contextmanager
     def reported(self, go_on: Callable[[], object]) -> Generator[None]:

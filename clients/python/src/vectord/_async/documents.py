@@ -97,7 +97,7 @@ class AsyncDocuments:
                 for batch, body in requests.items():
                     if not progress.missing(batch):
                         continue
-                    with progress.sending(batch):
+                    with progress.sending_batch(batch):
                         answer = await self._transport.call("PUT", self._path, _Stored, body, query=query, wait=seconds)
                         progress.store(batch, answer.documents)
             return finish(progress.results())
@@ -190,7 +190,7 @@ class AsyncDocuments:
                 missing = progress.missing(range(len(names)))
                 for start in range(0, len(missing), BATCH_MAX):
                     batch = missing[start : start + BATCH_MAX]
-                    with progress.sending(batch):
+                    with progress.sending_batch(batch):
                         some = [names[i] for i in batch]
                         answer = await self._transport.call("POST", self._path + "/delete", _Deleted, {"names": some})
                         counts.append(answer.deleted)

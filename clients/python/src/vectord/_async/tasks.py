@@ -150,7 +150,7 @@ class AsyncTasks:
         end = time.monotonic() + self._transport.retry_seconds
         missing = batch
         while True:
-            with progress.sending(missing):
+            with progress.sending_batch(missing):
                 body = {"tasks": [bodies[i] for i in missing]}
                 answers = (await self._transport.call("POST", path, _SubmittedTasks, body)).tasks
                 error = _note_answers(progress, missing, answers)

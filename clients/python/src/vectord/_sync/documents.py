@@ -98,7 +98,7 @@ class Documents:
                 for batch, body in requests.items():
                     if not progress.missing(batch):
                         continue
-                    with progress.sending(batch):
+                    with progress.sending_batch(batch):
                         answer = self._transport.call("PUT", self._path, _Stored, body, query=query, wait=seconds)
                         progress.store(batch, answer.documents)
             return finish(progress.results())
@@ -191,7 +191,7 @@ class Documents:
                 missing = progress.missing(range(len(names)))
                 for start in range(0, len(missing), BATCH_MAX):
                     batch = missing[start : start + BATCH_MAX]
-                    with progress.sending(batch):
+                    with progress.sending_batch(batch):
                         some = [names[i] for i in batch]
                         answer = self._transport.call("POST", self._path + "/delete", _Deleted, {"names": some})
                         counts.append(answer.deleted)

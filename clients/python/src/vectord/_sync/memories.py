@@ -141,7 +141,7 @@ class Memories:
                 for batch, body in bodies.items():
                     if not progress.missing(batch):
                         continue
-                    with progress.sending(batch):
+                    with progress.sending_batch(batch):
                         headers = {"Idempotency-Key": f"{quote(progress.idempotency_key or '')}/{batch.start}"}
                         try:
                             answer = self._transport.call("PUT", self._path, _Stored, body, headers=headers)
