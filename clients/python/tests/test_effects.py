@@ -249,6 +249,21 @@ def test_a_refusal_says_where_its_positions_begin():
     f(lambda client: client.tasks.change("cancel", queue="q"), "no", result({"changed": 5, "next_after": "t"}))
 
 
+def test_large_items_are_divided_by_size():
+    large = "x" * 900_000
+
+    def f(call, name, answer, *counts):
+        client, requests = scripted(*[result({name: [answer] * count}) for count in counts])
+        call(client)
+        assert tuple(len(json.loads(request.content)[name]) for request in requests) == counts
+
+    submit = lambda **fields: lambda client: client.tasks.submit_many("q", [{"payload": large, **fields}] * 11)
+    add = lambda client: client.memories("c").add_many([{"text": "a", "metadata": {"a": large}}] * 11)
+    f(submit(), "tasks", {"task_id": "a"}, 9, 2)
+    f(submit(queue="other"), "tasks", {"task_id": "a"}, 11)
+    f(add, "memories", {"id": 1, "status": "created"}, 9, 2)
+
+
 def test_a_change_goes_on():
     client, requests = scripted(result({"changed": 5, "next_after": "t"}), refusal(507, "none"), result({"changed": 2}))
     with pytest.raises(vectord.VectordError) as raised:

@@ -159,7 +159,7 @@ export class Documents {
         const blank = bodies.find((body) => (body['text'] ?? body['pages'] ?? null) === null);
         if (blank) throw invalid(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
 
-        const requests = batches(bodies, (batch) => ({documents: batch}));
+        const requests = batches(bodies, (list) => `{"documents":[${list}]}`);
         const progress = new Progress<StoredDocument>(bodies);
         const store = async () => {
             for (const {positions, content} of requests) {

@@ -108,7 +108,22 @@ function ownError(reason: unknown): Error {
     return Object.assign(new Error(message, {cause: reason}), {name});
 }
 
-/** Divides positions into batches of a size. */
-export function* slices(positions: readonly number[], size: number): Generator<number[], void, undefined> {
-    for (let start = 0; start < positions.length; start += size) yield positions.slice(start, start + size);
+/** Limits the JSON of the items in one request, unless there is only one. That is up to 24 MiB. */
+export const batchLengthMax = 8 << 20;
+
+/** Divides positions into batches of a size. With the JSON of all items, also by its length. */
+export function* slices(positions: readonly number[], size: number, bodies: readonly string[] = []): Generator<number[], void, undefined> {
+    let batch: number[] = [];
+    let length = 0;
+    for (const i of positions) {
+        const added = bodies[i]?.length ?? 0;
+        if (batch.length > 0 && (batch.length === size || length + added > batchLengthMax)) {
+            yield batch;
+            batch = [];
+            length = 0;
+        }
+        batch.push(i);
+        length += added;
+    }
+    if (batch.length > 0) yield batch;
 }

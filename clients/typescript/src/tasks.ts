@@ -189,11 +189,12 @@ export class Tasks<T = AnyTasks> {
             items.push(keyed);
             bodies.push(encodeBody(taskBody(keyed)));
         }
-        const size = items.some(({ref, queue}) => (ref ?? queue) !== undefined) ? items.length : batchMax;
+        const related = items.some(({ref, queue}) => (ref ?? queue) !== undefined);
 
         const progress = new Progress<string>(items, key);
         const submitMissing = async (signal: AbortSignal | undefined) => {
-            for (const batch of slices(progress.missing(), size)) await this.submitBatch(path, bodies, batch, progress, signal);
+            const batches = related ? slices(progress.missing(), items.length) : slices(progress.missing(), batchMax, bodies);
+            for (const batch of batches) await this.submitBatch(path, bodies, batch, progress, signal);
             return progress.results();
         };
         return progress.run(submitMissing, {signal});

@@ -207,6 +207,20 @@ test('a refusal says where its positions begin', async () => {
     await f((client) => client.tasks.change('cancel', {queue: 'q'}), 'no', result({changed: 5, next_after: 't'}));
 });
 
+test('large items are divided by size', async () => {
+    async function f(call, name, ...counts) {
+        const {client, bodies} = scripted(...counts.map((count) => result({[name]: Array(count).fill({task_id: 'a'})})));
+        await call(client);
+        assert.deepEqual(bodies.map((body) => JSON.parse(body)[name].length), counts);
+    }
+    const large = 'x'.repeat(900_000);
+    const submit = (fields) => (client) => client.tasks.submitMany('q', Array(11).fill({payload: large, ...fields}));
+
+    await f(submit(), 'tasks', 9, 2);
+    await f(submit({queue: 'other'}), 'tasks', 11);
+    await f((client) => client.memories('c').addMany(Array(11).fill({text: 'a', metadata: {large}})), 'memories', 9, 2);
+});
+
 test('a change goes on', async () => {
     const {client, bodies} = scripted(result({changed: 5, next_after: 't'}), refusal(507, 'none'), result({changed: 2}));
     const error = await errorOf(client.tasks.change('cancel', {queue: 'q'}));

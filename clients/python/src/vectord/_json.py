@@ -27,6 +27,9 @@ def decode_result(body: bytes, wanted: type[T]) -> T:
     return _decoder(wanted).decode(body).result
 
 
+BATCH_BYTES_MAX = 8 << 20  # of the items in one request, unless there is only one
+
+
 def frozen(value: object) -> msgspec.Raw:
     """Encodes a body before any request is sent. Later changes of the value do not reach it, so a
     repetition sends the same bytes."""

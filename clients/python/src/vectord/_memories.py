@@ -11,7 +11,7 @@ from typing import Any, Literal, TypedDict, cast
 
 import msgspec
 
-from ._json import Seconds, time_text, whole_seconds
+from ._json import BATCH_BYTES_MAX, Seconds, frozen, time_text, whole_seconds
 from .models import Memory, MemoryKind
 
 BATCH_MAX = 1000  # memories or documents in one request
@@ -134,18 +134,22 @@ def _plain(value: Any, depth: int) -> Any:
     return None
 
 
-def batches(bodies: Sequence[Mapping[str, Any]]) -> Iterator[range]:
-    """Divides new memories or documents into requests that the server embeds within seconds, and
-    yields their positions. Idempotency keys rely on equal bodies getting equal batches."""
-    start, characters = 0, 0
+def batches(bodies: Sequence[Mapping[str, Any]]) -> Iterator[tuple[range, list[msgspec.Raw]]]:
+    """Divides new memories or documents into requests that the server accepts, and embeds within
+    seconds. Yields their positions and their JSON. Idempotency keys rely on equal bodies getting
+    equal batches."""
+    encoded = [frozen(body) for body in bodies]
+    start, characters, size = 0, 0, 0
     for i, body in enumerate(bodies):
-        size = len(body.get("text") or "") + sum(map(len, body.get("pages") or ()))
-        if i > start and (i - start == BATCH_MAX or characters + size > BATCH_CHARACTERS_MAX):
-            yield range(start, i)
-            start, characters = i, 0
-        characters += size
+        length = len(body.get("text") or "") + sum(map(len, body.get("pages") or ()))
+        is_large = characters + length > BATCH_CHARACTERS_MAX or size + len(encoded[i]) > BATCH_BYTES_MAX
+        if i > start and (i - start == BATCH_MAX or is_large):
+            yield range(start, i), encoded[start:i]
+            start, characters, size = i, 0, 0
+        characters += length
+        size += len(encoded[i])
     if bodies:
-        yield range(start, len(bodies))
+        yield range(start, len(bodies)), encoded[start:]
 
 
 class Record(msgspec.Struct):

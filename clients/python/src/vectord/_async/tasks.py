@@ -131,13 +131,12 @@ class AsyncTasks:
             related = related or "ref" in body or "queue" in body
             progress.items.append(keyed)
             bodies.append(_json.frozen(body))
-        size = len(bodies) if related else BATCH_MAX
 
         async def go_on() -> Ids:
             with progress.reported(go_on):
                 missing = progress.missing(range(len(bodies)))
-                for start in range(0, len(missing), size):
-                    await self._submit_batch(path, bodies, missing[start : start + size], progress)
+                for batch in [missing] if related and missing else _batches(bodies, missing):
+                    await self._submit_batch(path, bodies, batch, progress)
             return progress.results()
 
         return await go_on()
@@ -374,6 +373,19 @@ class AsyncTasks:
 
 
 _running = object()
+
+
+def _batches(bodies: Sequence[msgspec.Raw], positions: Iterable[int]) -> list[list[int]]:
+    """Divides the tasks at some positions into requests, by their number and their size."""
+    batches: list[list[int]] = []
+    size = 0
+    for i in positions:
+        if not batches or len(batches[-1]) == BATCH_MAX or size + len(bodies[i]) > _json.BATCH_BYTES_MAX:
+            batches.append([])
+            size = 0
+        batches[-1].append(i)
+        size += len(bodies[i])
+    return batches
 
 
 def _note_answers(

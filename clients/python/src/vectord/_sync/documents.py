@@ -88,7 +88,7 @@ class Documents:
     def _add(self, documents: Iterable[NewDocument], wait: bool, finish: Callable[[Stored], T]) -> T:
         items = [dict(document) for document in documents]
         bodies = [_document_body(document) for document in items]
-        requests = {batch: _json.frozen({"documents": bodies[batch.start : batch.stop]}) for batch in batches(bodies)}
+        requests = {batch: _json.frozen({"documents": some}) for batch, some in batches(bodies)}
         query = {"wait": "true" if wait else "false"}
         seconds = VECTORS_WAIT_SECONDS if wait else 0
         progress = Progress[models.StoredDocument](items)

@@ -121,7 +121,7 @@ class Memories:
         items = [dict(memory) for memory in memories]
         bodies = [memory_body(memory) for memory in items]
         action = {} if dedup is None else {"dedup": {"action": dedup}}
-        requests = {batch: {"memories": bodies[batch.start : batch.stop], **action} for batch in batches(bodies)}
+        requests = {batch: {"memories": some, **action} for batch, some in batches(bodies)}
         return self._write(Progress(items, key or _requests.new_key()), requests, finish)
 
     def correct(self, memory_id: int | str, text: str, **options: Unpack[MemoryOptions]) -> models.StoredMemory:
