@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
+	"github.com/vectord/vectord/internal/terminal"
 )
 
 // payloadBytesMax limits a line of the standard input.
@@ -24,6 +26,7 @@ type submission struct {
 
 	sent, stored, unknown int
 	unread                bool // the input may have lines that were not sent
+	flawed                bool // the same input would fail again
 }
 
 // submitLines submits a task for each line of the standard input, in batches.
@@ -34,6 +37,7 @@ func (s *submission) submitLines(task api.NewTask) error {
 	var tasks []api.NewTask
 	for i := 0; lines.Scan(); i++ {
 		if !json.Valid(lines.Bytes()) {
+			s.flawed = true
 			return fmt.Errorf("line %d of the standard input is not JSON: %.80q", i+1, lines.Text())
 		}
 		task.Payload, task.IdempotencyKey = json.RawMessage(lines.Text()), fmt.Sprintf("%s/%d", s.key, i)
@@ -45,6 +49,7 @@ func (s *submission) submitLines(task api.NewTask) error {
 		}
 	}
 	if err := lines.Err(); err != nil {
+		s.flawed = errors.Is(err, bufio.ErrTooLong)
 		return fmt.Errorf("standard input: %w", err)
 	}
 
@@ -62,15 +67,17 @@ func (s *submission) submit(tasks []api.NewTask) error {
 	submitted, err := s.server.Tasks().Submit(s.Ctx, s.queue, tasks)
 	if err != nil {
 		s.noteFailed(len(tasks), err)
+		s.flawed = api.KindOf(err) == api.KindInvalid || api.KindOf(err) == api.KindTooLarge
+		if first > 1 && (s.flawed || client.StatusOf(err) != 0) {
+			return fmt.Errorf("%w (in this message, tasks[0] is line %d)", err, first)
+		}
 		return err
 	}
 
 	var ids []api.TaskID
-	var refusals []error
 	for i := range submitted {
 		if err := submitted[i].Err; err != nil {
 			s.noteFailed(1, err)
-			refusals = append(refusals, fmt.Errorf("task %d: %w", first+i, err))
 			continue
 		}
 		ids = append(ids, submitted[i].TaskID)
@@ -80,10 +87,47 @@ func (s *submission) submit(tasks []api.NewTask) error {
 	}
 	s.stored += len(ids)
 
-	if s.wait {
-		refusals = append(refusals, printResults(s.Ctx, s.Stdout, s.server, ids))
+	refused := refusalsIn(submitted, first)
+	if !s.wait || len(ids) == 0 {
+		return refused
+	}
+
+	if refused != nil { // the wait may never end
+		fmt.Fprintf(s.Stderr, "vectord: %v\nWaiting for the submitted tasks.\n", s.explain(refused))
+		refused = fmt.Errorf("the submission has failed for %d of %d tasks", len(tasks)-len(ids), s.sent)
+	}
+	return errors.Join(refused, printResults(s.Ctx, s.Stdout, s.server, ids))
+}
+
+// refusalsIn returns one error for each run of tasks that were refused for the same reason, or nil.
+// The first task has the number first.
+func refusalsIn(submitted []api.Submitted, first int) error {
+	var refusals []error
+	for start, end := 0, 0; start < len(submitted); start = end {
+		err := submitted[start].Err
+		end = start + 1
+		if err == nil {
+			continue
+		}
+		for end < len(submitted) && isSameReason(err, submitted[end].Err) {
+			end++
+		}
+
+		which := fmt.Sprintf("task %d", first+start)
+		if end-start > 1 {
+			which = fmt.Sprintf("tasks %d to %d", first+start, first+end-1)
+		}
+		refusals = append(refusals, fmt.Errorf("%s: %w", which, err))
 	}
 	return errors.Join(refusals...)
+}
+
+// isSameReason reports whether other is a refusal like err. Those without a code must be equal.
+func isSameReason(err, other error) bool {
+	if other == nil || api.CodeOf(err) != api.CodeOf(other) || api.EffectOf(err) != api.EffectOf(other) {
+		return false
+	}
+	return api.CodeOf(err) != "" || reflect.DeepEqual(err, other)
 }
 
 func (s *submission) noteFailed(tasks int, err error) {
@@ -98,6 +142,11 @@ func (s *submission) explain(err error) error {
 	if err == nil || isComplete || s.stored+s.unknown == 0 {
 		return err
 	}
-	return fmt.Errorf("%w\nSubmitted: %d. Perhaps submitted: %d. "+
-		"To submit only the others, run the command with the same input and --key %s", err, s.stored, s.unknown, s.key)
+
+	how := "run the command with the same input and"
+	if s.flawed {
+		how = "correct the input without moving the earlier lines, and run the command with"
+	}
+	return fmt.Errorf("%w\nSubmitted: %d. Perhaps submitted: %d. To submit only the others, %s --key %s",
+		err, s.stored, s.unknown, how, terminal.ShellWord(s.key))
 }

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
+	"errors"
+	"io"
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
@@ -23,9 +27,15 @@ func TestSubmissionGoesOn(t *testing.T) {
 	lines := strings.Repeat("1\n", 1100)
 
 	code, first, stderr := submit(lines + "{oops\n")
-	advice := regexp.MustCompile(`(?s)line 1101 .*Submitted: 1000\. .*--key (\S+)`).FindStringSubmatch(stderr)
+	advice := regexp.MustCompile(`(?s)line 1101 .*Submitted: 1000\. .*correct the input.*--key (\S+)`).FindStringSubmatch(stderr)
 	if code != exitError || len(first) != 1000 || advice == nil {
 		t.Fatalf("got the exit code %d, %d ids and %q, want an error that names 1000 tasks and a key", code, len(first), stderr)
+	}
+
+	large := `"` + strings.Repeat("x", 1<<20) + "\"\n"
+	_, _, stderr = submit(lines+large, "--key", advice[1])
+	if !regexp.MustCompile(`(?s)tasks\[100\].*tasks\[0\] is line 1001.*correct the input`).MatchString(stderr) {
+		t.Errorf("got %q, want an error that leads to line 1101", stderr)
 	}
 
 	code, all, stderr := submit(lines+"2\n", "--key", advice[1])
@@ -34,5 +44,32 @@ func TestSubmissionGoesOn(t *testing.T) {
 	}
 	if n, err := c.Tasks().Count(t.Context(), api.TaskScroll{Queue: "q"}); err != nil || n != 1101 {
 		t.Errorf("got %d tasks and the error %v, want 1101", n, err)
+	}
+}
+
+// interruptingWriter ends a command as soon as that has written to it.
+type interruptingWriter struct {
+	strings.Builder
+	interrupt func()
+}
+
+func (w *interruptingWriter) Write(p []byte) (int, error) {
+	w.interrupt()
+	return w.Builder.Write(p)
+}
+
+func TestSubmissionTellsRefusalsBeforeItWaits(test *testing.T) {
+	t := newImportTest(test)
+	t.call("PUT", "/queues/q", `{"max_depth":3,"max_overflow":1}`)
+
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // no worker ends the wait
+	defer cancel()
+	stderr := &interruptingWriter{interrupt: cancel}
+	s := &session{Ctx: ctx, Stdin: strings.NewReader(strings.Repeat("1\n", 10)), Stdout: io.Discard, Stderr: stderr}
+	run(s, []string{"tasks", "submit", "q", "-", "--wait", "--key", "my key", "--url", t.url}, nil)
+
+	want := regexp.MustCompile(`^vectord: tasks 5 to 10: .*\nSubmitted: 4\. .*same input and --key 'my key'\nWaiting`)
+	if !errors.Is(ctx.Err(), context.Canceled) || !want.MatchString(stderr.String()) {
+		t.Errorf("got %q after %v, want one refusal and the key before the wait", stderr.String(), ctx.Err())
 	}
 }
