@@ -233,7 +233,7 @@ func TestSubmit(t *testing.T) {
 	two := `{"tasks":[{"payload":1},{"payload":2}]}`
 	status, response, _ = h.send("POST", "/queues/q/tasks", strings.NewReader(two), "Idempotency-Key",
 		"other", "traceparent", "00-2")
-	if status != 200 || result(t, response) != `{"tasks":[`+wantAnswer+`,{"error":"Too many requests: the queue is full","code":"queue_full","effect":"none","retry_after_ms":1500}]}` {
+	if status != 200 || result(t, response) != `{"tasks":[`+wantAnswer+`,{"error":"Too many requests: the queue is full","code":"queue_full","effect":"none","retry_after_ms":1500,"http_status":429}]}` {
 		t.Errorf("%d %s", status, response)
 	}
 	if len(got) != 2 || got[0].IdempotencyKey != "other/0" || got[1].IdempotencyKey != "other/1" ||
@@ -331,12 +331,12 @@ func TestCalls(t *testing.T) {
 	outcomes = append(outcomes, api.CallOutcome{Status: api.TaskRunning,
 		CancelRequested: true, LeaseExpiresAt: 1})
 	h.ok("POST", "/tasks/heartbeat", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},{"task_id":"`+taskB+`","lease_id":"0000000000000002"}]}`,
-		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none"},`+
+		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none","http_status":409},`+
 			`{"task_id":"`+taskB+`","status":"running","lease_expires_at":"1970-01-01T00:00:00.001Z","cancel_requested":true}]}`)
 	outcomes[1] = api.CallOutcome{Status: api.TaskCompleted}
 	h.ok("POST", "/tasks/complete", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},`+
 		`{"task_id":"`+taskB+`","lease_id":"0000000000000002","result":7,"tasks":{"q":[{"payload":1}]}}]}`,
-		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none"},`+
+		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none","http_status":409},`+
 			`{"task_id":"`+taskB+`","status":"completed"}]}`)
 	if want := []api.TaskCall{{Kind: api.CallComplete, ID: a, LeaseID: 1},
 		{Kind: api.CallComplete, ID: b, LeaseID: 2, Result: json.RawMessage("7"),
@@ -344,7 +344,7 @@ func TestCalls(t *testing.T) {
 		t.Errorf("called %+v\nwant %+v", got, want)
 	}
 	h.ok("POST", "/tasks/release", `{"tasks":[{"task_id":"`+taskA+`","lease_id":"0000000000000001"},{"task_id":"`+taskB+`","lease_id":"0000000000000002"}]}`,
-		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none"},`+
+		`{"tasks":[{"task_id":"`+taskA+`","error":"Wrong input: another has it","code":"lease_lost","effect":"none","http_status":409},`+
 			`{"task_id":"`+taskB+`","status":"completed"}]}`)
 	if want := []api.TaskCall{{Kind: api.CallRelease, ID: a, LeaseID: 1}, {Kind: api.CallRelease, ID: b, LeaseID: 2}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("called %+v\nwant %+v", got, want)
@@ -910,7 +910,7 @@ func TestErrorAfterEvents(t *testing.T) {
 	const want = beginOfEvents + "id: 5\nevent: started\n" +
 		`data: {"id":5,"type":"started","time":"1970-01-01T00:00:00.000Z","task_id":"` + taskA +
 		`","queue":"q","status":"running","attempt":1}` + "\n\nevent: error\n" +
-		`data: {"error":"Service internal error: the server's log has the details"}` + "\n\n"
+		`data: {"error":"Service internal error: the server's log has the details","http_status":500}` + "\n\n"
 	status, got, _ := h.send("GET", "/events?queue=q", nil, "Last-Event-ID", "4")
 	if status != 200 || got != want {
 		t.Errorf("got %d %q, want %q", status, got, want)
