@@ -103,9 +103,9 @@ func (s *submission) submit(tasks []api.NewTask) error {
 // The first task has the number first.
 func refusalsIn(submitted []api.Submitted, first int) error {
 	var refusals []error
-	for start, end := 0, 0; start < len(submitted); start = end {
-		err := submitted[start].Err
-		end = start + 1
+	for end := 0; end < len(submitted); {
+		start, err := end, submitted[end].Err
+		end++
 		if err == nil {
 			continue
 		}
