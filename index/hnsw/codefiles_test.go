@@ -77,7 +77,7 @@ func filedWorld(t *testing.T) (*world, *folder) {
 
 func needMapping(t *testing.T) {
 	if !canMap {
-		t.Skip("this build cannot map files")
+		testutil.Inapplicable(t, "this build cannot map files")
 	}
 }
 

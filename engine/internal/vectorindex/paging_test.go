@@ -15,6 +15,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/index"
+	"github.com/vectord/vectord/internal/testutil"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
 )
@@ -29,7 +30,7 @@ func pagedBench(t *testing.T) (b *bench, dir string) {
 	b.follow(func(*api.CollectionConfig) {})
 	b.fill(0, pagedVectors)
 	if !b.graph.Load().CanPageOut(0) {
-		t.Skip("this build cannot map files")
+		testutil.Inapplicable(t, "this build cannot map files")
 	}
 	return b, filepath.Join(dir, "index")
 }
