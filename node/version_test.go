@@ -105,3 +105,26 @@ func TestDeadNodeDoesNotBlockAnUpgrade(t *testing.T) {
 		testutil.Eventually(t, "the version is raised", func() bool { return leader.replica.DB.Version() == nextVersion })
 	})
 }
+
+// TestUpgradeWithoutJoin restarts all nodes without addresses to join. They must find each other by
+// the list of members.
+func TestUpgradeWithoutJoin(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := newTestCluster(t, 3)
+		for _, c := range nodes {
+			c.shut()
+			c.cluster.Join = nil
+		}
+		for _, c := range nodes {
+			c.upgrade()
+		}
+		awaitNextVersion(t, nodes)
+	})
+}
+
+func awaitNextVersion(t *testing.T, nodes []*clusterNode) {
+	t.Helper()
+	for _, c := range nodes {
+		testutil.Eventually(t, "the version is raised", func() bool { return c.get().replica.DB.Version() == nextVersion })
+	}
+}

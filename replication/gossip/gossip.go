@@ -46,10 +46,12 @@ import (
 // SecretBytes is the length of a cluster's secret.
 const SecretBytes = 32
 
+// SeedsMax limits Options.Seeds.
+const SeedsMax = 64
+
 const (
 	incarnationMax    = versionMax / 2 // for Options.Incarnation
 	clusterBytesMax   = 64
-	seedsMax          = 64
 	reconcileInterval = 10 * time.Second
 	streamTimeout     = 3 * time.Second        // for a connection, and for reading and writing over it
 	joinDelayMin      = 100 * time.Millisecond // between attempts to reach a seed; doubled up to joinDelayMax
@@ -228,8 +230,8 @@ func (o Options) config() (*memberlist.Config, error) {
 	if c.Keyring, err = memberlist.NewKeyring(nil, key); err != nil {
 		return nil, fmt.Errorf("gossip: key: %w", err)
 	}
-	if len(o.Seeds) > seedsMax {
-		return invalid("%d seeds, at most %d are allowed", len(o.Seeds), seedsMax)
+	if len(o.Seeds) > SeedsMax {
+		return invalid("%d seeds, at most %d are allowed", len(o.Seeds), SeedsMax)
 	}
 	for _, seed := range o.Seeds {
 		if err := checkSeed(seed); err != nil {

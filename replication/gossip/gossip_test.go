@@ -602,7 +602,7 @@ func TestManyAtOnce(t *testing.T) {
 			wg.Go(func() {
 				for ctx.Err() == nil {
 					g.Members()
-					g.missing(seedsMax)
+					g.missing(SeedsMax)
 					time.Sleep(50 * time.Millisecond)
 				}
 			})
@@ -830,7 +830,7 @@ func TestOptions(t *testing.T) {
 	f(func(o *Options) { o.Seeds = []string{":7946"} }, "seed")
 	f(func(o *Options) { o.Seeds = []string{"host:port"} }, "seed")
 	f(func(o *Options) { o.Seeds = []string{strings.Repeat("x", addressBytesMax) + ":1"} }, "seed")
-	f(func(o *Options) { o.Seeds = slices.Repeat([]string{"10.0.0.1:1"}, seedsMax+1) }, "65 seeds")
+	f(func(o *Options) { o.Seeds = slices.Repeat([]string{"10.0.0.1:1"}, SeedsMax+1) }, "65 seeds")
 }
 
 func TestFanout(t *testing.T) {

@@ -154,7 +154,7 @@ func (g *Gossip) missing(n int) []string {
 func (g *Gossip) joinLoop() {
 	backoff := service.Backoff{First: joinDelayMin, Max: joinDelayMax}
 	for failures := 1; ; failures++ {
-		missing := g.missing(seedsMax)
+		missing := g.missing(SeedsMax)
 		if slices.ContainsFunc(missing, g.join) || len(missing) == 0 || g.nodes() > 1 {
 			return
 		}

@@ -28,13 +28,17 @@ func (m *Member) openGossip(registerer prometheus.Registerer) error {
 	// The transport already requires the cluster's secret or certificates. This key only keeps
 	// clusters apart.
 	key := sha256.Sum256([]byte("vectord cluster " + m.config.Name))
-	var err error
+	seeds, err := m.gossipSeeds()
+	if err != nil {
+		return err
+	}
+
 	m.gossip, err = gossip.Open(gossip.Options{
 		ID:          m.raftID,
 		Incarnation: uint64(time.Now().UnixMilli()),
 		Cluster:     m.config.Name,
 		Secret:      key[:],
-		Seeds:       m.config.Join,
+		Seeds:       seeds,
 		Logger:      m.logger,
 		Registerer:  registerer,
 		Transport:   m.carrier,
@@ -44,6 +48,23 @@ func (m *Member) openGossip(registerer prometheus.Registerer) error {
 	}
 	m.keepRunning(m.publish)
 	return nil
+}
+
+// gossipSeeds returns the addresses of Config.Join, and those of the other members. Gossip stores
+// nothing, so without these a cluster that restarts without Config.Join would never gossip again.
+func (m *Member) gossipSeeds() ([]string, error) {
+	members, err := m.group.Members()
+	if err != nil {
+		return nil, err
+	}
+
+	seeds := slices.Clone(m.config.Join)
+	for _, peer := range members {
+		if peer.ID != m.raftID && !slices.Contains(seeds, peer.Address) && len(seeds) < gossip.SeedsMax {
+			seeds = append(seeds, peer.Address)
+		}
+	}
+	return seeds, nil
 }
 
 // publish publishes this node's state until the node closes. It also records whether the cluster
