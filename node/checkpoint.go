@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"reflect"
 	"sync"
 	"time"
 
@@ -34,7 +35,7 @@ const (
 	checkpointName = "before-upgrade"
 	// A checkpoint has the name incompleteName while it is written or removed.
 	incompleteName = "incomplete"
-	checkpointFile = "checkpoint.json" // has the Checkpoint
+	checkpointFile = "checkpoint.json" // has the checkpointRecord
 
 	checkpointLifetime = 7 * 24 * time.Hour
 
@@ -52,13 +53,19 @@ type Checkpoint struct {
 	Version uint32    `json:"version"` // of the log's commands
 }
 
+// checkpointRecord is the content of the checkpointFile.
+type checkpointRecord struct {
+	Checkpoint
+	Layout cluster.Layout `json:"layout,omitzero"`
+}
+
 // checkpointer keeps and removes the checkpoint of a data directory.
 type checkpointer struct {
 	fs     storage.FS
 	dir    string // the data directory
 	logger *slog.Logger
 
-	removing sync.Mutex // held during remove
+	changing sync.Mutex // held during remove and UpdateLayout
 }
 
 func newCheckpointer(fsys storage.FS, dir string, logger *slog.Logger) *checkpointer {
@@ -73,12 +80,38 @@ func (k *checkpointer) path(names ...string) string {
 }
 
 // read returns an error that wraps fs.ErrNotExist if there is no checkpoint.
-func (k *checkpointer) read() (c Checkpoint, err error) {
+func (k *checkpointer) read() (c checkpointRecord, err error) {
 	text, err := durable.ReadFile(k.fs, k.path(checkpointName, checkpointFile))
 	if err == nil {
 		err = json.Unmarshal(text, &c)
 	}
 	return c, err
+}
+
+// UpdateLayout implements cluster.Checkpointer.
+func (k *checkpointer) UpdateLayout(version uint32, change func(*cluster.Layout)) error {
+	k.changing.Lock()
+	defer k.changing.Unlock()
+
+	c, err := k.read()
+	if err != nil || c.Version != version {
+		return nil // Rollback refuses an unreadable checkpoint, and expireCheckpoint removes it
+	}
+
+	before := c.Layout
+	change(&c.Layout)
+	if reflect.DeepEqual(c.Layout, before) {
+		return nil
+	}
+	return k.writeRecord(checkpointName, c)
+}
+
+func (k *checkpointer) writeRecord(folder string, c checkpointRecord) error {
+	text, err := json.Marshal(c)
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(k.fs, k.path(folder, checkpointFile), text)
 }
 
 // keep makes a checkpoint if the data have a version below newest. The directory must not be open.
@@ -129,11 +162,7 @@ func (k *checkpointer) write(c Checkpoint) error {
 		return err
 	}
 
-	text, err := json.Marshal(c)
-	if err != nil {
-		return err
-	}
-	if err := durable.WriteFile(k.fs, k.path(incompleteName, checkpointFile), text); err != nil {
+	if err := k.writeRecord(incompleteName, checkpointRecord{Checkpoint: c}); err != nil {
 		return err
 	}
 
@@ -145,8 +174,8 @@ func (k *checkpointer) write(c Checkpoint) error {
 
 // remove removes the checkpoint, if there is one. A crash leaves all of it, or no checkpoint.
 func (k *checkpointer) remove(reason string) error {
-	k.removing.Lock()
-	defer k.removing.Unlock()
+	k.changing.Lock()
+	defer k.changing.Unlock()
 
 	if _, err := k.fs.Stat(k.path()); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -244,7 +273,8 @@ func (n *Node) expireCheckpoint(ctx context.Context) {
 // Rollback returns a data directory to its checkpoint, so that the program from before the upgrade
 // opens it again. All later writes are lost, so Rollback first passes the checkpoint to the
 // function confirm, and changes nothing if that returns an error. No node may have the directory
-// open. If Rollback is interrupted, it must be called again.
+// open. If Rollback is interrupted, it must be called again. The node of a cluster refuses unless
+// the checkpoints of all nodes fit together.
 func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (err error) {
 	k := newCheckpointer(nil, dir, slog.New(slog.DiscardHandler))
 	c, err := k.read()
@@ -261,7 +291,11 @@ func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (
 		return fmt.Errorf("%w: stop its server first", err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := confirm(c); err != nil {
+
+	if err := c.Layout.CheckRollback(k.path(checkpointName)); err != nil {
+		return err
+	}
+	if err := confirm(c.Checkpoint); err != nil {
 		return err
 	}
 

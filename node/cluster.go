@@ -31,12 +31,12 @@ const (
 // openCluster opens everything that a member of a cluster needs, except the main replica. It
 // returns nil for a node on its own. db and tasks are the options for the replicas of shards and
 // teams.
-func openCluster(c *Config, db engine.Options, tasks replica.TaskOptions,
+func (n *Node) openCluster(c *Config, db engine.Options, tasks replica.TaskOptions,
 	metrics prometheus.Registerer) (*cluster.Member, error) {
 	if c.Cluster != nil {
 		return cluster.Open(*c.Cluster, cluster.Options{DataDir: c.DataDir, CopyDir: filepath.Join(c.DataDir, backupDir),
 			Engine: db, Tasks: tasks, Recover: c.recover, MachineClock: c.machineClock, Metrics: metrics,
-			Tracer: c.Tracer, Logger: c.Logger, Fatal: c.Fatal})
+			Checkpointer: n.checkpointer, Tracer: c.Tracer, Logger: c.Logger, Fatal: c.Fatal})
 	}
 	if c.FS != nil {
 		return nil, nil

@@ -182,7 +182,7 @@ func (n *Node) open(c *Config) (err error) {
 	if err != nil {
 		return err
 	}
-	if n.cluster, err = openCluster(c, db, tasks, metrics); err != nil {
+	if n.cluster, err = n.openCluster(c, db, tasks, metrics); err != nil {
 		return err
 	}
 	if err := n.openReplica(c, db, tasks, set, member, metrics); err != nil {

@@ -128,3 +128,98 @@ func awaitNextVersion(t *testing.T, nodes []*clusterNode) {
 		testutil.Eventually(t, "the version is raised", func() bool { return c.get().replica.DB.Version() == nextVersion })
 	}
 }
+
+// rollBackAll stops the nodes and rolls them back. Each must refuse with the text, unless it is
+// empty.
+func rollBackAll(t *testing.T, nodes []*clusterNode, refusal string) {
+	t.Helper()
+	for _, c := range nodes {
+		c.shut()
+	}
+	for _, c := range nodes {
+		err := Rollback(t.Context(), c.dir, func(Checkpoint) error {
+			if refusal != "" {
+				t.Error("the rollback is about to begin")
+			}
+			return nil
+		})
+		if refusal == "" {
+			testutil.Must(t, err)
+		} else {
+			refused(t, err, api.KindConflict, refusal)
+		}
+	}
+}
+
+func TestRollbackOfCluster(t *testing.T) {
+	f := func(name string, test func(t *testing.T, nodes []*clusterNode)) {
+		t.Run(name, func(t *testing.T) {
+			virtual(t, func(t *testing.T) { test(t, newTestCluster(t, 3)) })
+		})
+	}
+	upgrade := func(t *testing.T, nodes ...*clusterNode) {
+		for _, c := range nodes {
+			c.upgrade()
+			awaitReady(t, c)
+		}
+	}
+	// place begins to move the only shard to a node.
+	place := func(t *testing.T, at *clusterNode, node uint64) {
+		p := placementOf(t, at)[0]
+		testutil.Must(t, at.get().replica.DB.PlaceShard(t.Context(), "c", p.Shard, p.Version, []uint64{node}))
+	}
+
+	f("changes before and after the upgrade", func(t *testing.T, nodes []*clusterNode) {
+		filled(t, nodes[0], 1, 1)
+		for _, c := range nodes[:2] {
+			place(t, nodes[0], c.get().cluster.Self())
+			awaitMoved(t, nodes, c)
+		}
+		upgrade(t, nodes...)
+		testutil.Must(t, nodes[0].get().Engine().CreateTeam(t.Context(), "late", 3))
+		awaitNextVersion(t, nodes)
+
+		rollBackAll(t, nodes, "")
+		for _, c := range nodes {
+			c.configure = nil
+			c.start()
+		}
+		awaitHealthy(t, nodes[0])
+		intact(t, nodes[0])
+	})
+	f("a team is created between two nodes", func(t *testing.T, nodes []*clusterNode) {
+		upgrade(t, nodes[0])
+		testutil.Must(t, nodes[0].get().Engine().CreateTeam(t.Context(), "red", 3))
+		awaitHealthy(t, nodes[0])
+		upgrade(t, nodes[1:]...)
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, `team "red" was created`)
+	})
+	f("a move has begun before the first node", func(t *testing.T, nodes []*clusterNode) {
+		filled(t, nodes[0], 1, 1)
+		place(t, nodes[0], nodes[1].get().cluster.Self())
+		awaitMoved(t, nodes, nodes[1])
+
+		nodes[1].shut() // so the move cannot end
+		place(t, nodes[0], nodes[0].get().cluster.Self())
+		upgrade(t, nodes[0])
+		nodes[1].start()
+		awaitMoved(t, nodes, nodes[0])
+		upgrade(t, nodes[1:]...)
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, `collection "c" was being moved`)
+	})
+	f("the cluster has not migrated", func(t *testing.T, nodes []*clusterNode) {
+		upgrade(t, nodes[0])
+		rollBackAll(t, nodes[:1], "has not migrated")
+	})
+}
+
+// awaitMoved waits until only one node has the first shard of the collection c.
+func awaitMoved(t *testing.T, nodes []*clusterNode, to *clusterNode) {
+	t.Helper()
+	shard := placementOf(t, to)[0].Shard
+	for _, c := range nodes {
+		testutil.Eventually(t, "the shard has moved", func() bool { return c.get().cluster.Shards().Has(shard) == (c == to) })
+	}
+}

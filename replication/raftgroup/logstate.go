@@ -88,8 +88,32 @@ func (g *Group) LogState() (s LogState, err error) {
 // earlierMembers returns the IDs of the members before the last change among the entries that
 // follow a snapshot. It returns none if that change began the group.
 func earlierMembers(logs LogStore, last uint64, newest snapshotMeta) (ids []string, err error) {
+	members, err := loggedMembers(logs, last, newest, 1)
+	for _, m := range members {
+		ids = append(ids, m.ID)
+	}
+	return ids, err
+}
+
+// MembersOf returns the latest members in the log of a group that is not open. It changes nothing.
+func MembersOf(o Options) ([]Member, error) {
+	o = o.withDefaults()
+	newest, _, err := (&snapshotStore{fs: o.FS, root: o.SnapshotDir}).newest()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	last, err := o.Logs.LastIndex()
+	if err != nil {
+		return nil, err
+	}
+	return loggedMembers(o.Logs, last, newest, 0)
+}
+
+// loggedMembers returns the members that a snapshot and the entries after it name, without the last
+// few changes.
+func loggedMembers(logs LogStore, last uint64, newest snapshotMeta, skippedChanges int) (members []Member, err error) {
 	encoded, changes := newest.Configuration, 0
-	for at := last; at > newest.Index && changes < 2; at-- {
+	for at := last; at > newest.Index && changes <= skippedChanges; at-- {
 		var l raft.Log
 		if err := logs.GetLog(at, &l); err != nil {
 			return nil, fmt.Errorf("entry %d of the log: %w", at, err)
@@ -97,7 +121,7 @@ func earlierMembers(logs LogStore, last uint64, newest snapshotMeta) (ids []stri
 		if l.Type != raft.LogConfiguration {
 			continue
 		}
-		if changes++; changes == 2 {
+		if changes++; changes > skippedChanges {
 			encoded = l.Data
 		}
 	}
@@ -105,9 +129,9 @@ func earlierMembers(logs LogStore, last uint64, newest snapshotMeta) (ids []stri
 		return nil, nil
 	}
 	for _, s := range raft.DecodeConfiguration(encoded).Servers {
-		ids = append(ids, string(s.ID))
+		members = append(members, Member{ID: string(s.ID), Address: string(s.Address), Voter: s.Suffrage == raft.Voter})
 	}
-	return ids, nil
+	return members, nil
 }
 
 // hasCommands reports whether applying an entry may change the state.

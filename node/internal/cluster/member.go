@@ -31,31 +31,32 @@ import (
 // it leads, and forwards requests to the leader. Between Start and Close, its methods may be called
 // from any goroutine.
 type Member struct {
-	config      Config
-	recovering  bool // see Options.Recover
-	logger      *slog.Logger
-	id          uint64
-	raftID      string // id, as groups and gossip know it
-	identity    *Identity
-	clock       *clock.Node
-	process     *engine.Process
-	transport   *transport.Transport
-	store       *logstore.Store
-	logs        *logstore.Group
-	main        *replica.Replica // set by Start, like the fields up to group
-	db          *engine.DB
-	coordinator *engine.Coordinator
-	group       *raftgroup.Group // of all nodes
-	shards      *Manager         // of distributed collections and teams
-	overdue     atomic.Int64     // number of members that have been absent for too long; set by removeAbsent
-	settled     atomic.Bool      // set by settle
-	removed     atomic.Bool      // set by join
-	contact     contact
-	carrier     *gossip.Carrier
-	gossip      *gossip.Gossip
-	snapshots   transport.Streams             // set by ServeSnapshots
-	server      atomic.Pointer[ForwardServer] // answers requests that other nodes forward
-	adding      chan struct{}                 // has an element while the method add runs
+	config       Config
+	recovering   bool // see Options.Recover
+	logger       *slog.Logger
+	id           uint64
+	raftID       string // id, as groups and gossip know it
+	identity     *Identity
+	checkpointer Checkpointer
+	clock        *clock.Node
+	process      *engine.Process
+	transport    *transport.Transport
+	store        *logstore.Store
+	logs         *logstore.Group
+	main         *replica.Replica // set by Start, like the fields up to group
+	db           *engine.DB
+	coordinator  *engine.Coordinator
+	group        *raftgroup.Group // of all nodes
+	shards       *Manager         // of distributed collections and teams
+	overdue      atomic.Int64     // number of members that have been absent for too long; set by removeAbsent
+	settled      atomic.Bool      // set by settle
+	removed      atomic.Bool      // set by join
+	contact      contact
+	carrier      *gossip.Carrier
+	gossip       *gossip.Gossip
+	snapshots    transport.Streams             // set by ServeSnapshots
+	server       atomic.Pointer[ForwardServer] // answers requests that other nodes forward
+	adding       chan struct{}                 // has an element while the method add runs
 
 	stop   context.Context
 	cancel context.CancelFunc
@@ -148,6 +149,7 @@ const (
 	methodSetTime
 	methodPurge
 	methodSnapshots
+	methodCheckpoint
 )
 
 // Options are what a Member needs from its node.
@@ -156,6 +158,8 @@ type Options struct {
 	CopyDir string              // as in managerOptions
 	Engine  engine.Options      // for the replicas of shards and teams
 	Tasks   replica.TaskOptions // for the replicas of teams
+	// Checkpointer keeps the data from before an upgrade.
+	Checkpointer Checkpointer
 	// Recover makes this node the only member of its cluster, and the only node of its shards.
 	Recover      bool
 	MachineClock func() time.Time      // nil: time.Now
@@ -175,7 +179,7 @@ func Open(config Config, c Options) (*Member, error) {
 	}
 	m := &Member{config: config.withDefaults(), recovering: c.Recover, logger: c.Logger, process: c.Engine.Process,
 		id: identity.ID, raftID: id(identity.ID), identity: identity, clock: clock.Member(c.MachineClock),
-		adding: make(chan struct{}, 1)}
+		checkpointer: c.Checkpointer, adding: make(chan struct{}, 1)}
 	m.stop, m.cancel = context.WithCancel(context.Background())
 	o := transport.Options{Cluster: m.config.Name, Advertise: m.config.Advertise, Node: m.raftID,
 		Security: m.config.Security, Logger: c.Logger, Dial: m.config.Dial, Listen: m.config.NewListener, Registerer: c.Metrics,
@@ -249,6 +253,7 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 	m.transport.Handle(methodJoin, handled(m.Admit))
 	m.transport.Handle(methodTransfer, handled(m.transferTo))
 	m.transport.Handle(methodInfo, m.handleInfo)
+	m.transport.Handle(methodCheckpoint, m.handleCheckpoint)
 	m.transport.Handle(methodFlags, func(ctx context.Context, _ string, body []byte) ([]byte, error) {
 		return nil, f.Measured(ctx, body)
 	})

@@ -29,15 +29,23 @@ func (m *Member) raiseVersion(term context.Context) {
 		case time.Since(since) < m.config.UpgradeWait:
 			continue
 		}
-		ctx, cancel := context.WithTimeout(term, callTimeout)
-		err := m.db.RaiseVersion(ctx, next)
-		cancel()
-		if err != nil {
+		if err := m.activate(term, next); err != nil {
 			m.logger.Warn("a version of commands that all nodes know is not active yet", "version", next, "err", err)
 			continue
 		}
 		m.logger.Info("all nodes know a newer version of commands, which is active from now on", "version", next)
 	}
+}
+
+// activate raises the version, once all members know whether they can go back afterwards.
+func (m *Member) activate(ctx context.Context, version uint32) error {
+	if err := m.judgeCheckpoints(ctx); err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return m.db.RaiseVersion(ctx, version)
 }
 
 // CommonVersion returns the highest version of commands that all members support. It returns 0 if

@@ -1,0 +1,224 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/engine"
+	"github.com/vectord/vectord/replication/raftgroup"
+	"github.com/vectord/vectord/replication/transport"
+)
+
+// Each node makes its checkpoint at its own first start with a new program. After a rollback, each
+// group continues with its newest copy. That is safe only if no data have passed from one group or
+// node to another between these moments. Otherwise the source may be back at a moment after the
+// transfer, and the target at a moment before it.
+//
+// The previous program cannot be told to move nothing, and a rollback sees only one stopped node.
+// So each node records the Layout of its checkpoint. Before the leader raises the version, it
+// compares the layouts, and all members record the outcome. Thus all nodes of a cluster that has
+// migrated agree to a rollback, or none does.
+
+// Layout describes the shards and teams in a node's checkpoint.
+type Layout struct {
+	// Placements has a hash for each distributed collection and each team, by a name for people. It
+	// is nil until the node has described its checkpoint.
+	Placements map[string]string `json:"placements"`
+	// Transfer names data that were on their way when the checkpoint was made; empty: none.
+	Transfer string `json:"transfer,omitempty"`
+	// Verdict is nil until the leader has compared the checkpoints of all members.
+	Verdict *Verdict `json:"verdict,omitempty"`
+}
+
+// Verdict says whether the checkpoints of all members fit together.
+type Verdict struct {
+	Conflict string `json:"conflict,omitempty"` // why they do not; empty: they do
+}
+
+// Checkpointer keeps the checkpoint of a node.
+type Checkpointer interface {
+	// UpdateLayout lets change see and modify the Layout, and stores it. If the node has no
+	// checkpoint of this version of commands, it does nothing.
+	UpdateLayout(version uint32, change func(*Layout)) error
+}
+
+// CheckRollback returns an error unless a node may go back to the checkpoint in the folder dir.
+func (l *Layout) CheckRollback(dir string) error {
+	identity, err := OpenIdentity(dir)
+	switch {
+	case err != nil:
+		return err
+	case !identity.Others: // a standalone server, or the only voter
+		return nil
+	case l.Verdict == nil:
+		return api.Errorf(api.KindConflict, "the cluster has not migrated with this node as a member, so the node needs no rollback: "+
+			"start the previous version with the data as they are")
+	case l.Verdict.Conflict != "":
+		return api.Errorf(api.KindConflict, "the checkpoints of the nodes do not fit together, because %s during the upgrade. "+
+			"A rollback could lose older data too, so all nodes refuse it. Nothing has changed: "+
+			"start this version again, or restore a backup from before the upgrade with the previous version", l.Verdict.Conflict)
+	}
+	return nil
+}
+
+// describeCheckpoint records the Layout of a new checkpoint. No group may be open yet, so that the
+// data are still those of the checkpoint.
+func (m *Member) describeCheckpoint(db *engine.DB) error {
+	collections, _, err := db.DistributedCollections()
+	if err != nil {
+		return err
+	}
+
+	return m.checkpointer.UpdateLayout(db.Version(), func(l *Layout) {
+		if l.Placements != nil {
+			return
+		}
+
+		l.Placements = map[string]string{}
+		add := func(name string, shards ...api.ShardPlacement) {
+			hash := sha256.New()
+			for _, p := range shards {
+				fmt.Fprintln(hash, p.Shard, p.Version) // a cluster never uses a pair twice
+				if m.isReceiving(p) {
+					l.Transfer = name + " was being moved"
+				}
+			}
+			l.Placements[name] = fmt.Sprintf("%.16x", hash.Sum(nil))
+		}
+		for _, c := range collections {
+			name := fmt.Sprintf("collection %q", c.Name)
+			add(name, c.Shards...)
+			if c.Resharding != nil {
+				l.Transfer = name + " was being resharded"
+			}
+		}
+		for _, t := range db.Teams() {
+			add(fmt.Sprintf("team %q", t.Name), t.ShardPlacement)
+		}
+	})
+}
+
+// isReceiving reports whether a shard that is not open has moved to this node, and its log lacks the
+// end of that move. The catalog cannot tell, because it records only the beginning.
+func (m *Member) isReceiving(p api.ShardPlacement) bool {
+	if len(p.Former) == 0 || !slices.Contains(p.Nodes, m.id) {
+		return false
+	}
+
+	logs, err := m.store.Group(groupOf(p.Shard))
+	if err != nil {
+		return true // opening the replica reports the error, here and below
+	}
+	members, err := raftgroup.MembersOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.shards.dir(p.Shard), snapshotDir)})
+	if err != nil {
+		return true
+	}
+
+	isFormer := func(member raftgroup.Member) bool {
+		return slices.ContainsFunc(p.Former, func(node uint64) bool { return id(node) == member.ID })
+	}
+	isThisVoter := func(member raftgroup.Member) bool { return member.Voter && member.ID == m.raftID }
+	return slices.ContainsFunc(members, isFormer) || !slices.ContainsFunc(members, isThisVoter)
+}
+
+// checkpointCall is the body of methodCheckpoint. The response is the node's Layout.
+type checkpointCall struct {
+	Version uint32   `json:"version"`           // the active one
+	Verdict *Verdict `json:"verdict,omitempty"` // to record; nil: only a question
+}
+
+// judgeCheckpoints compares the checkpoints of all members, and returns when all have recorded the
+// verdict.
+func (m *Member) judgeCheckpoints(ctx context.Context) error {
+	call := checkpointCall{Version: m.db.Version()}
+	layouts, err := m.callAboutCheckpoints(ctx, call)
+	if err != nil {
+		return err
+	}
+
+	call.Verdict = &Verdict{Conflict: conflictOf(layouts)}
+	_, err = m.callAboutCheckpoints(ctx, call)
+	return err
+}
+
+// conflictOf returns the Verdict.Conflict of some layouts.
+func conflictOf(layouts []Layout) string {
+	var conflict string
+	for _, l := range layouts {
+		for _, other := range layouts {
+			for _, name := range slices.Sorted(maps.Keys(l.Placements)) {
+				if l.Placements[name] != other.Placements[name] {
+					return name + " was created, deleted, moved or resharded"
+				}
+			}
+		}
+		conflict = cmp.Or(conflict, l.Transfer)
+	}
+	return conflict
+}
+
+// callAboutCheckpoints calls all members, and returns the layouts of those with a checkpoint.
+func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) (layouts []Layout, err error) {
+	members, err := m.group.Members()
+	if err != nil {
+		return nil, err
+	}
+	body, err := json.Marshal(call)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, peer := range members {
+		var l Layout
+		response, err := m.callAboutCheckpoint(ctx, peer, body)
+		if err == nil {
+			err = json.Unmarshal(response, &l)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("compare the checkpoint of node %s: %w", peer.ID, err)
+		}
+		if l.Placements != nil {
+			layouts = append(layouts, l)
+		}
+	}
+	return layouts, nil
+}
+
+func (m *Member) callAboutCheckpoint(ctx context.Context, peer raftgroup.Member, body []byte) ([]byte, error) {
+	if peer.ID == m.raftID {
+		return m.handleCheckpoint(ctx, "", body)
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return m.transport.Call(ctx, transport.At(peer.ID, peer.Address), methodCheckpoint, body)
+}
+
+// handleCheckpoint answers methodCheckpoint.
+func (m *Member) handleCheckpoint(_ context.Context, _ string, body []byte) ([]byte, error) {
+	var call checkpointCall
+	if err := json.Unmarshal(body, &call); err != nil {
+		return nil, api.Errorf(api.KindInvalid, "malformed call: %v", err)
+	}
+
+	var own Layout
+	err := m.checkpointer.UpdateLayout(call.Version, func(l *Layout) {
+		l.Verdict = cmp.Or(call.Verdict, l.Verdict)
+		own = *l
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	if v := call.Verdict; v != nil && v.Conflict != "" {
+		m.logger.Warn("the checkpoints of the nodes do not fit together, so vectord rollback will refuse", "cause", v.Conflict)
+	}
+	return json.Marshal(own)
+}
