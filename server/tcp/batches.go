@@ -25,6 +25,9 @@ type batch[T, R any] struct {
 // batches says how to process one kind of frame with several items.
 type batches[T, R any] struct {
 	scope auth.Scope
+	// waits says that a frame waits for the memory to decode it. Calls do not, because heartbeats
+	// share their lane.
+	waits bool
 	read  func(f *frame) (*batch[T, R], error)
 	hand  func(ctx context.Context, c *conn, queue string, items []T) ([]R, error)
 	reply func(responses []R) wire.Marshaler
@@ -32,6 +35,7 @@ type batches[T, R any] struct {
 
 var submitting = &batches[api.NewTask, wire.Submitted]{
 	scope: auth.ScopeQueues,
+	waits: true,
 	read:  readSubmit,
 	hand: func(ctx context.Context, c *conn, queue string, tasks []api.NewTask) ([]wire.Submitted, error) {
 		results, err := withTasks(ctx, c, func(t backend.Tasks) ([]api.Submitted, error) {
@@ -128,12 +132,19 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 		for next != nil {
 			together = append(together[:0], next)
 			next = nil
+			var lacking *frame // it must not wait while the frames before it hold memory
 			bytes := len(together[0].frame.body)
 			for items := len(together[0].items); next == nil && items < api.MaxTaskBatch; {
-				more, ok := takeBatch(c, l, kind)
-				if !ok {
+				f := l.take()
+				if f == nil {
 					break
 				}
+				if c.reserveTasks(f) != nil {
+					lacking = f
+					break
+				}
+
+				more := readBatch(c, f, kind)
 				if more == nil { // refused
 					continue
 				}
@@ -146,21 +157,33 @@ func serveBatches[T, R any](c *conn, l lane, kind *batches[T, R]) {
 				together = append(together, more)
 			}
 			handTogether(c, together, kind)
+			if lacking != nil {
+				next = readBatch(c, lacking, kind)
+			}
 		}
 	}
 }
 
-// takeBatch reads the next frame in the lane, if there is one. It does not wait.
-func takeBatch[T, R any](c *conn, l lane, kind *batches[T, R]) (b *batch[T, R], ok bool) {
+// take returns the next frame in the lane, or nil if there is none. It does not wait.
+func (l lane) take() *frame {
 	select {
-	case f, ok := <-l:
-		if !ok {
-			return nil, false
-		}
-		return readBatch(c, f, kind), true
+	case f := <-l:
+		return f
 	default:
-		return nil, false
+		return nil
 	}
+}
+
+// reserveTasks reserves memory for the decoded form of a batch, unless the frame has it already. It
+// does not wait.
+func (c *conn) reserveTasks(f *frame) error {
+	if f.mayDecode {
+		return nil
+	}
+
+	err := c.server.options.Memory.TakeDecoded(len(f.body), wire.TaskBytes(f.body), f.reserve)
+	f.mayDecode = err == nil
+	return err
 }
 
 // readBatch decodes a frame. If the frame is invalid, it answers with an error and returns nil.
@@ -169,8 +192,12 @@ func readBatch[T, R any](c *conn, f *frame, kind *batches[T, R]) *batch[T, R] {
 		c.finish(f, nil, err)
 		return nil
 	}
-	b, err := guarded(context.Background(), c, f, func(context.Context) (*batch[T, R], error) {
-		if err := c.reserveDecoded(f, wire.TaskBytes(f.body)); err != nil {
+	b, err := guarded(context.Background(), c, f, func(ctx context.Context) (*batch[T, R], error) {
+		err := c.reserveTasks(f)
+		if kind.waits && api.KindOf(err) == api.KindOverloaded {
+			err = c.awaitDecoded(ctx, f, wire.TaskBytes(f.body))
+		}
+		if err != nil {
 			return nil, err
 		}
 		return kind.read(f)

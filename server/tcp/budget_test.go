@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/auth"
@@ -42,7 +43,7 @@ func TestUnreadResponsesCount(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	counted, engine := quota.NewMemory(5*hitBytes), large{oracle.New(), make(chan error, 1)}
+	counted, engine := quota.NewMemory(5*hitBytes), large{oracle.New(), make(chan error, 10)}
 	server := tcpserver.New(newFake(), engine, tcpserver.Options{Memory: counted,
 		Keys: auth.Keys{APIKey: "secret", ReadOnlyAPIKey: "look"}})
 	go server.Serve(ln)
@@ -104,4 +105,44 @@ func TestDecodedFramesAreBounded(t *testing.T) {
 		r.send(wire.FrameAckBatch, 0, 5, &wire.CallBatch{Calls: []wire.Call{{Call: "complete", Result: large}}})
 		r.refusal(5, 413)
 	})
+}
+
+// TestFramesWaitForMemory sends frames while another request has the memory that they need.
+func TestFramesWaitForMemory(t *testing.T) {
+	const budget = 5 * hitBytes
+	f := func(kind wire.FrameType, m wire.Marshaler) {
+		memory := quota.NewMemory(budget)
+		engine := large{oracle.New(), make(chan error, 10)}
+		testutil.Must(t, engine.CreateCollection(t.Context(), "c", api.DefaultCollectionConfig(1, api.Dot)))
+
+		withinOf(t, engine, tcpserver.Options{Memory: memory}, func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
+			r := p.connect(t)
+			defer r.Close()
+			synctest.Wait() // until the welcome has returned its memory
+			other := memory.Hold(quota.Owner, false)
+			testutil.Must(t, other.TryTake(budget))
+			testutil.Must(t, other.Take(t.Context(), budget)) // beside the budget
+
+			r.send(kind, 0, 2, m)
+			r.send(kind, 0, 3, m)
+			synctest.Wait()
+			r.send(wire.FramePing, 0, 4, nil)
+			if h, _, _ := r.next(); h.ID != 4 {
+				t.Fatalf("%s: got %+v, want the response to the ping first", kind, h)
+			}
+
+			other.Release()
+			for range 2 {
+				if h, body, _ := r.next(); h.Type != wire.FrameResult {
+					t.Errorf("%s: got %+v %q, want a result", kind, h, body)
+				}
+			}
+		})
+	}
+
+	one := wire.Vectors{{Vector: api.Dense([]float32{1})}}
+	text := wire.Raw(`{"a":"` + strings.Repeat("x", 100_000) + `"}`)
+	f(wire.FrameSubmitBatch, &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: text}}})
+	f(wire.FrameUpsert, &wire.Upsert{Collection: "c", Points: slices.Repeat([]wire.Point{{Vector: one}}, 2000)})
+	f(wire.FrameSearch, &wire.Search{Collection: "c", Limit: 1, Vector: one})
 }

@@ -28,10 +28,11 @@ import (
 // frame is one request that the server processes. It belongs to one goroutine at a time.
 type frame struct {
 	wire.Header
-	arrived time.Time
-	body    []byte      // decompressed
-	memory  *quota.Hold // nil if the frame is refused by its header
-	credit  bool        // it holds one of the connection's credits
+	arrived   time.Time
+	body      []byte      // decompressed
+	memory    *quota.Hold // nil if the frame is refused by its header
+	credit    bool        // it holds one of the connection's credits
+	mayDecode bool        // reserveTasks has succeeded
 }
 
 // conn is a client's connection.
@@ -109,7 +110,7 @@ func (c *conn) serve() {
 	written := make(chan struct{})
 	go func() {
 		defer close(written)
-		c.write()
+		c.survive(c.write)
 	}()
 	err := service.Try(c.server.log, c.read)
 	if !c.draining.Load() {
@@ -148,6 +149,16 @@ func (c *conn) serve() {
 	if !errors.Is(err, io.EOF) && !c.draining.Load() {
 		c.server.log.Debug("tcp connection ended", "client", c.net.RemoteAddr().String(), "error", err)
 	}
+}
+
+// survive runs a part of the connection's work, and reports whether it has ended without a panic. A
+// panic closes the connection, because the client might otherwise wait for a response in vain.
+func (c *conn) survive(work func()) bool {
+	ok := service.Do(c.server.log, work)
+	if !ok {
+		c.kill()
+	}
+	return ok
 }
 
 func setKeepAlive(nc net.Conn) {
@@ -466,18 +477,28 @@ func (c *conn) enter(which int, f *frame) {
 		c.lanes[which] = l
 		switch which {
 		case laneSubmit:
-			c.working.Go(func() { serveBatches(c, l, submitting) })
+			c.startLane(func() { serveBatches(c, l, submitting) })
 		case laneCall:
-			c.working.Go(func() { serveBatches(c, l, calling) })
+			c.startLane(func() { serveBatches(c, l, calling) })
 		case lanePoints:
-			c.working.Go(func() { c.serveEach(context.Background(), l, c.upsert) })
+			c.startLane(func() { c.serveEach(context.Background(), l, c.upsert) })
 		case laneSearch:
 			for range searchers {
-				c.working.Go(func() { c.serveEach(c.present, l, c.search) })
+				c.startLane(func() { c.serveEach(c.present, l, c.search) })
 			}
 		}
 	}
 	c.lanes[which] <- f
+}
+
+// startLane starts a goroutine that serves a lane. It begins again after a panic, because the
+// remaining frames hold memory.
+func (c *conn) startLane(serve func()) {
+	c.working.Go(func() {
+		for !c.survive(serve) {
+			continue
+		}
+	})
 }
 
 // serveEach serves the frames of a lane one by one. When ctx ends, the frame being served fails.
@@ -505,9 +526,9 @@ func guarded[T any](ctx context.Context, c *conn, f *frame,
 // covers the records, their encoding, and the buffers that the encoding has outgrown.
 const responseFactor = 3
 
-// reserveDecoded reserves memory for the decoded form of a frame, until done.
-func (c *conn) reserveDecoded(f *frame, bytes int) error {
-	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, f.reserve)
+// awaitDecoded waits for memory for the decoded form of a frame, and reserves it until done.
+func (c *conn) awaitDecoded(ctx context.Context, f *frame, bytes int) error {
+	return c.server.options.Memory.TakeDecoded(len(f.body), bytes, func(n int) error { return f.await(ctx, n) })
 }
 
 // withBudget returns a context that reserves memory for the response to a frame, until done.
@@ -531,12 +552,12 @@ func (c *conn) authorize(needed auth.Permission, s auth.Scope, collection string
 
 // finish answers a frame with a result, or with an error if err is not nil.
 func (c *conn) finish(f *frame, result wire.Marshaler, err error) {
+	defer c.done(f)
 	if err != nil {
 		c.refuse(f, err)
 	} else if f.Flags&wire.FlagNoReply == 0 {
 		c.respond(f, wire.FrameResult, result)
 	}
-	c.done(f)
 }
 
 // done releases the resources that a frame holds.
@@ -607,13 +628,7 @@ func (c *conn) write() {
 		sending, c.unsent, c.counted = c.unsent, sending[:0], 0
 		c.changed.Broadcast()
 		c.mu.Unlock()
-		// If this fails, so does the write.
-		_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
-		_, err := c.net.Write(sending)
-		if counted > 0 { // a goaway counts nothing, and may come while the first frame sets the principal
-			c.server.options.Memory.Return(c.principal, counted)
-		}
-		if err != nil {
+		if err := c.send(sending, counted); err != nil {
 			c.kill()
 			return
 		}
@@ -621,6 +636,18 @@ func (c *conn) write() {
 			sending = nil
 		}
 	}
+}
+
+// send writes responses, and returns the bytes that they count in the server's budget.
+func (c *conn) send(responses []byte, counted int) error {
+	if counted > 0 { // a goaway counts nothing, and may come while the first frame sets the principal
+		defer c.server.options.Memory.Return(c.principal, counted)
+	}
+
+	// If this fails, so does the write.
+	_ = c.net.SetWriteDeadline(time.Now().Add(c.server.options.RequestTimeout))
+	_, err := c.net.Write(responses)
+	return err
 }
 
 // isTemporary reports whether accepting a connection may succeed later.

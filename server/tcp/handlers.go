@@ -24,11 +24,12 @@ func (c *conn) startPoll(f *frame) {
 	}
 	c.polls.Go(func() {
 		defer c.polling.Add(-1)
-		c.poll(f)
+		c.survive(func() { c.poll(f) })
 	})
 }
 
 func (c *conn) poll(f *frame) {
+	defer c.done(f)
 	var tasks []api.Task
 	err := service.Try(c.server.log, func() (err error) {
 		tasks, err = c.lease(f)
@@ -47,7 +48,6 @@ func (c *conn) poll(f *frame) {
 		c.respond(f, wire.FrameLeased, &wire.LeasedBatch{Tasks: messages})
 		c.release(beyond)
 	}
-	c.done(f)
 }
 
 // lease leases tasks to an agent. From then on, the agent's leases end if its connection is gone
@@ -143,7 +143,7 @@ func (c *conn) release(tasks []api.Task) {
 }
 
 func (c *conn) upsert(ctx context.Context, f *frame) (wire.Marshaler, error) {
-	if err := c.reserveDecoded(f, wire.DecodedBytes(f.body)); err != nil {
+	if err := c.awaitDecoded(ctx, f, wire.DecodedBytes(f.body)); err != nil {
 		return nil, err
 	}
 
@@ -176,16 +176,20 @@ func (c *conn) store(ctx context.Context, f *frame) (wire.Marshaler, error) {
 	return &wire.Upserted{OperationID: results[0].OperationID}, nil
 }
 
-func (c *conn) search(ctx context.Context, f *frame) (wire.Marshaler, error) {
+func (c *conn) search(ctx context.Context, f *frame) (hits wire.Marshaler, err error) {
 	var m wire.Search
 	if _, err := m.UnmarshalMsg(f.body); err != nil {
 		return nil, wire.Malformed(f.Type, err)
 	}
-	if err := c.reserveDecoded(f, quota.DecodedBytes(m.Filter)); err != nil {
+	if err := c.awaitDecoded(ctx, f, quota.DecodedBytes(m.Filter)); err != nil {
 		return nil, err
 	}
 
-	return c.runCurrent(ctx, func(ctx context.Context) (wire.Marshaler, error) { return c.find(ctx, &m) })
+	err = f.memory.Repeat(ctx, func() (err error) {
+		hits, err = c.runCurrent(ctx, func(ctx context.Context) (wire.Marshaler, error) { return c.find(ctx, &m) })
+		return err
+	})
+	return hits, err
 }
 
 // find is one attempt of search.

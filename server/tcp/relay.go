@@ -136,7 +136,7 @@ func (c *conn) openRelay() {
 	}
 
 	c.relay = r
-	r.running.Go(r.receive)
+	r.running.Go(func() { service.Do(c.server.log, r.receive) })
 	r.running.Go(r.ping)
 }
 
@@ -259,11 +259,16 @@ func (r *relay) release(f *frame) {
 }
 
 // write sends whole frames. Several goroutines may call it, because a connection does not mix their
-// writes. After an error, the method receive ends the relay.
+// writes. After an error or a panic, the method receive ends the relay.
 func (r *relay) write(frames []byte) {
-	// If this fails, so does the write.
-	_ = r.leader.SetWriteDeadline(time.Now().Add(r.client.server.options.RequestTimeout))
-	if _, err := r.leader.Write(frames); err != nil {
+	s := r.client.server
+	err := service.Try(s.log, func() error {
+		// If this fails, so does the write.
+		_ = r.leader.SetWriteDeadline(time.Now().Add(s.options.RequestTimeout))
+		_, err := r.leader.Write(frames)
+		return err
+	})
+	if err != nil {
 		_ = r.leader.Close() // errors do not matter any more
 	}
 }
@@ -282,12 +287,17 @@ func (r *relay) receive() {
 		}
 
 		if f := r.take(h.ID); f != nil {
-			if f.Flags&wire.FlagNoReply == 0 || h.Type != wire.FrameResult {
-				c.respond(f, h.Type, encoded(body))
-			}
-			r.release(f)
+			r.deliver(f, h.Type, body)
 		}
 		c.server.giveBack(body)
+	}
+}
+
+// deliver answers a frame with the leader's response.
+func (r *relay) deliver(f *frame, t wire.FrameType, body []byte) {
+	defer r.release(f)
+	if f.Flags&wire.FlagNoReply == 0 || t != wire.FrameResult {
+		r.client.respond(f, t, encoded(body))
 	}
 }
 

@@ -34,6 +34,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/conns"
 	"github.com/vectord/vectord/internal/quota"
+	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
 
@@ -183,9 +184,9 @@ func (s *Server) serve(ln net.Listener) error {
 		return nil
 	}
 	if s.options.Flags != nil {
-		stop := make(chan struct{})
-		defer close(stop)
-		go s.followFlags(stop)
+		ctx, stop := context.WithCancel(context.Background())
+		defer stop()
+		go service.Keep(ctx, s.log, s.followFlags)
 	}
 	for pause := time.Duration(0); ; {
 		c, err := ln.Accept()
@@ -207,24 +208,28 @@ func (s *Server) serve(ln net.Listener) error {
 }
 
 // followFlags ends the connections of clients for whom the protocol is switched off. It returns
-// when the channel stop is closed.
-func (s *Server) followFlags(stop <-chan struct{}) {
+// when ctx ends.
+func (s *Server) followFlags(ctx context.Context) {
 	for {
 		_, next := s.options.Flags.Version()
 		if s.options.Flags.Has(api.FlagBinaryProtocol) {
 			s.agents.spare()
 		}
-		s.mu.Lock()
-		for c := range s.conns {
-			if err := c.checkOn(); err != nil {
-				c.drain(err)
-			}
-		}
-		s.mu.Unlock()
+		s.drainSwitchedOff()
 		select {
 		case <-next:
-		case <-stop:
+		case <-ctx.Done():
 			return
+		}
+	}
+}
+
+func (s *Server) drainSwitchedOff() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		if err := c.checkOn(); err != nil {
+			c.drain(err)
 		}
 	}
 }
@@ -260,7 +265,7 @@ func (s *Server) add(c *conn) <-chan struct{} {
 	s.conns[c] = true
 	s.ended.Go(func() {
 		defer close(ended)
-		c.serve()
+		c.survive(c.serve)
 		s.mu.Lock()
 		delete(s.conns, c)
 		s.mu.Unlock()
@@ -300,9 +305,12 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return fmt.Errorf("shut down TCP: %w", ctx.Err())
 }
 
-// reserve takes n bytes for a frame. It does not wait, because that would hold up the heartbeats
-// behind the frame.
+// reserve takes n bytes for a frame without waiting. The reading goroutine must not wait, because it
+// would hold up the heartbeats and pings behind the frame. A client takes that for a dead server.
 func (f *frame) reserve(n int) error { return withPause(f.memory.TryTake(n)) }
+
+// await is like reserve, but waits for the bytes as a request over HTTP does.
+func (f *frame) await(ctx context.Context, n int) error { return withPause(f.memory.Take(ctx, n)) }
 
 // withPause tells the client how long to wait if memory is in use.
 func withPause(err error) error {
