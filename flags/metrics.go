@@ -11,6 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A guard can also compare one of vectord's own metrics. Then every node reads its value of the
@@ -82,7 +83,7 @@ func labelsOf(metrics *prometheus.Registry, name string) (labels map[string]bool
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		defer close(descs)
-		metrics.Describe(descs)
+		service.Do(nil, func() { metrics.Describe(descs) })
 	}()
 	for desc := range descs {
 		parts := descSyntax.FindStringSubmatch(desc.String())

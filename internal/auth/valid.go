@@ -93,7 +93,7 @@ func (w *watch) look() {
 	switch {
 	case w.stopped:
 	case err != nil:
-		w.ended(err)
+		service.Do(nil, func() { w.ended(err) })
 	default:
 		w.timer.Reset(lasts)
 	}

@@ -41,6 +41,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/service"
 )
 
 // SecretBytes is the length of a cluster's secret.
@@ -194,12 +195,17 @@ func open(o Options, adjust func(*Gossip, *memberlist.Config)) (*Gossip, error) 
 	g.publishLocked()
 	g.mu.Unlock()
 	for range streamWorkers {
-		g.loops.Go(g.streamLoop)
+		g.keepRunning(g.streamLoop)
 	}
-	g.loops.Go(g.pushLoop)
-	g.loops.Go(g.joinLoop)
-	g.loops.Go(g.reconcileLoop)
+	g.keepRunning(g.pushLoop)
+	g.keepRunning(g.joinLoop)
+	g.keepRunning(g.reconcileLoop)
 	return g, nil
+}
+
+// keepRunning starts a loop that ends with g.ctx, and begins again after a panic.
+func (g *Gossip) keepRunning(loop func()) {
+	g.loops.Go(func() { service.Keep(g.ctx, g.logger, func(context.Context) { loop() }) })
 }
 
 // config checks o and returns memberlist's configuration.

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -113,7 +112,7 @@ func (g *Gossip) respond(m message) []byte {
 // seeds. This heals partitions that have lasted so long that each side takes the other for dead, or
 // has forgotten it.
 func (g *Gossip) rejoin() {
-	var attempts sync.WaitGroup
+	var attempts service.WaitGroup
 	for _, address := range g.missing(rejoinMax) {
 		attempts.Go(func() { g.join(address) })
 	}

@@ -58,9 +58,9 @@ func newSpawner() *spawner {
 	return s
 }
 
-func (s *spawner) start(cmd *exec.Cmd) error {
+func (s *spawner) start(cmd *exec.Cmd, logger *slog.Logger) error {
 	result := make(chan error)
-	s.calls <- func() { result <- cmd.Start() }
+	s.calls <- func() { result <- service.Try(logger, cmd.Start) }
 	return <-result
 }
 
@@ -111,7 +111,7 @@ func (s *Supervisor) startProcess(d *Definition, agent string) (*process, error)
 		ends = append(ends, r, w)
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = ends[0], ends[3], ends[5]
-	if err := s.spawner.start(cmd); err != nil {
+	if err := s.spawner.start(cmd, s.options.Logger); err != nil {
 		closeAll()
 		return nil, err
 	}
@@ -137,15 +137,14 @@ func (s *Supervisor) startProcess(d *Definition, agent string) (*process, error)
 			troubles = append(troubles, fmt.Errorf("record the process: %w", err))
 		}
 	}
+	logger := s.options.Logger.With("pool", d.Name, "agent", agent)
 	logged := make(chan struct{})
 	go func() {
 		defer close(logged)
-		logger := s.options.Logger.With("pool", d.Name, "agent", agent)
 		service.Keep(s.ctx, logger, func(context.Context) { logLines(stderr, logger) })
 	}()
 	go func() {
-		awaitEnd(cmd)
-		p.reap()
+		p.reapAfter(awaitEnd, logger)
 		p.hangUp()
 		// A process that has left the group may still hold the pipes open. Do not wait for it.
 		deadline := time.Now().Add(drainWithin)
@@ -213,6 +212,17 @@ func (p *process) signal(s syscall.Signal) {
 	defer p.mu.Unlock()
 	if !p.reaped {
 		signalGroup(p.cmd.Process.Pid, s)
+	}
+}
+
+// reapAfter reaps the process when wait has seen its end. A panic kills the process, because nobody
+// would notice its end any more.
+func (p *process) reapAfter(wait func(*exec.Cmd), logger *slog.Logger) {
+	if !service.Do(logger, func() { wait(p.cmd) }) {
+		p.kill(deathPanic)
+	}
+	if !service.Do(logger, p.reap) {
+		p.kill(deathPanic)
 	}
 }
 

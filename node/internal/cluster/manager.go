@@ -222,7 +222,7 @@ func (m *Manager) Start(main *replica.Replica) (err error) {
 		return err
 	}
 	m.work.Go(m.serveCopies)
-	m.work.Go(m.follow)
+	m.keepRunning(m.follow)
 	if m.o.Metrics != nil {
 		m.o.Metrics.MustRegister(healthMetrics{m})
 	}

@@ -278,8 +278,8 @@ func (m *Member) Start(r *replica.Replica, f *flags.Manager, metrics prometheus.
 	}
 	m.keepRunning(m.watchLinks)
 	m.keepRunning(m.followClocks)
-	m.work.Go(m.join)
-	m.work.Go(m.settle)
+	m.keepRunning(m.join)
+	m.keepRunning(m.settle)
 	m.work.Go(func() { r.WhileLeading(m.stop, m.raiseVersion, m.removeLeaving, m.removeAbsent) })
 	return nil
 }

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/vectord/vectord/internal/service"
 )
 
 // A question asks another node where its logs of some shards end. It consists of the number of the
@@ -84,7 +86,12 @@ func (p *quorumPeer) connected() bool {
 	if p.conn == nil && !p.connecting && time.Since(p.failed) >= quorumDialBackoff {
 		p.connecting = true
 		go func() {
-			conn, err := p.connect()
+			var conn net.Conn
+			err := service.Try(nil, func() (err error) {
+				conn, err = p.connect()
+				return err
+			})
+
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.connecting = false
@@ -211,7 +218,8 @@ func (m *Manager) serveQuestions() {
 			return
 		}
 		m.work.Go(func() {
-			err := errors.Join(answerQuestions(conn, m.logEnd), conn.Close())
+			answer := func() error { return answerQuestions(conn, m.logEnd) }
+			err := errors.Join(service.Try(m.o.Logger, answer), conn.Close())
 			m.o.Logger.Debug("a connection for questions has ended", "err", err)
 		})
 	}
