@@ -66,7 +66,7 @@ func (a *snapshotsAPI) routes() []route {
 // client gets a response at once, which only says that the server has accepted the work. Errors
 // then appear only in the log.
 func (a *snapshotsAPI) long(r *request, what string, work func(ctx context.Context) (result any, err error)) error {
-	ctx, cancel := context.WithTimeout(context.Background(), snapshotTimeout)
+	ctx, cancel := context.WithTimeout(r.effects.In(context.Background()), snapshotTimeout)
 	if string(r.http.QueryArgs().Peek("wait")) != "false" {
 		defer cancel()
 		return r.reply(work(ctx))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/test/oracle"
 )
 
@@ -264,5 +265,21 @@ func TestDownloadsAreBounded(t *testing.T) {
 	h.srv.limiter.downloads.open.Add(-maxDownloads)
 	if status, _, _ := h.send(http.MethodGet, "/collections/c/snapshots/"+d.Name, nil); status != 200 {
 		t.Errorf("status %d", status)
+	}
+}
+
+// halfRecovering is an engine whose recoveries fail after their first command.
+type halfRecovering struct{ *oracle.Model }
+
+func (halfRecovering) RecoverSnapshot(ctx context.Context, _ string, _ api.SnapshotSource) error {
+	effect.Note(ctx, nil)
+	return effect.NotAccepted("there is no leader")
+}
+
+func TestFailedRecoveryAdmitsItsEffect(t *testing.T) {
+	h := start(t, halfRecovering{oracle.New()}, Options{})
+	_, response, _ := h.send("PUT", "/collections/c/snapshots/recover", strings.NewReader(`{"location":"file:///a.snapshot"}`))
+	if !strings.Contains(response, `"effect":"unknown"`) {
+		t.Errorf("got %s, want an unknown effect", response)
 	}
 }
