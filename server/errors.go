@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math"
 	"net"
@@ -53,6 +54,9 @@ func statusOf(err error) (status int, text string) {
 	}
 	switch api.KindOf(err) {
 	case api.KindInvalid:
+		if errors.Is(err, errBodyCut) {
+			return fasthttp.StatusBadRequest, rest.PrefixBadRequest + text
+		}
 		if place != "" {
 			return fasthttp.StatusBadRequest, rest.PrefixFormat + place + ": " + text
 		}
@@ -205,6 +209,8 @@ func (s *Server) handleMalformed(ctx *fasthttp.RequestCtx, err error) {
 	case errors.As(err, &small):
 		status, text = fasthttp.StatusRequestHeaderFieldsTooLarge,
 			fmt.Sprintf("Bad request: the header is larger than %d bytes", maxHeaderBytes)
+	case err == io.ErrUnexpectedEOF: //nolint:errorlint // fasthttp reads a body's first bytes itself, and wraps only errors of headers
+		status, text = statusOf(errBodyCut)
 	case errors.As(err, &network) && network.Timeout():
 		status, text = fasthttp.StatusRequestTimeout, "Timeout: the request did not arrive in time"
 	}

@@ -38,13 +38,13 @@ func chunk(data string) string { return fmt.Sprintf("%x\r\n%s\r\n", len(data), d
 // expectCut sends content as the beginning of a longer body, in each framing.
 func (h *harness) expectCut(method, path, header, content string) {
 	h.t.Helper()
-	framings := map[string]string{"Transfer-Encoding: chunked": chunk(content)}
-	if len(content) >= 8<<10 { // fasthttp reads this much itself
-		framings[fmt.Sprint("Content-Length: ", len(content)+1)] = content
+	framings := map[string]string{
+		"Transfer-Encoding: chunked":                   chunk(content),
+		fmt.Sprint("Content-Length: ", len(content)+1): content,
 	}
 	for framing, sent := range framings {
 		status, response := h.sendAndLeave(method, path, header+"\r\n"+framing, sent)
-		if status != 400 || !strings.Contains(response, errBodyCut.Error()) {
+		if status != 400 || !strings.Contains(response, "Bad request: "+errBodyCut.Error()) {
 			h.t.Errorf("%s %s, %q, %s: got %d %.200s, want 400 for a cut body", method, path, header, framing, status, response)
 		}
 	}
