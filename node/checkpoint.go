@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/vectord/vectord/api"
@@ -53,6 +54,10 @@ type Checkpoint struct {
 	Version uint32    `json:"version"` // of the log's commands
 }
 
+// expiryMillis returns when the checkpoint's lifetime ends. An unreadable one has the time zero,
+// and has long expired.
+func (c Checkpoint) expiryMillis() int64 { return max(c.Time.Add(checkpointLifetime).UnixMilli(), 1) }
+
 // checkpointRecord is the content of the checkpointFile.
 type checkpointRecord struct {
 	Checkpoint
@@ -64,6 +69,8 @@ type checkpointer struct {
 	fs     storage.FS
 	dir    string // the data directory
 	logger *slog.Logger
+
+	untilMillis atomic.Int64 // when the checkpoint of an open node expires; 0: there is none
 
 	changing sync.Mutex // held during remove and UpdateLayout
 }
@@ -188,6 +195,7 @@ func (k *checkpointer) remove(reason string) error {
 		if err := k.fs.Rename(k.path(checkpointName), k.path(incompleteName)); err != nil {
 			return err
 		}
+		k.untilMillis.Store(0)
 		if err := durable.SyncDir(k.fs, k.path()); err != nil {
 			return err
 		}
@@ -212,6 +220,13 @@ func (k *checkpointer) removeLeftovers() error {
 		}
 	}
 	return err
+}
+
+// noteExpiry sets k.untilMillis.
+func (k *checkpointer) noteExpiry() {
+	if c, err := k.read(); err == nil {
+		k.untilMillis.Store(c.expiryMillis())
+	}
 }
 
 // hasReached reports whether the versionFile has this version.
@@ -255,7 +270,7 @@ func (n *Node) expireCheckpoint(ctx context.Context) {
 		switch free, known := n.replica.Store.DiskAvailable(); {
 		case c.Version >= n.process.NewestVersion:
 			reason = "the node has gone back to this version"
-		case n.replica.Clock.ExpiredBy() >= max(c.Time.Add(checkpointLifetime).UnixMilli(), 1):
+		case n.replica.Clock.ExpiredBy() >= c.expiryMillis():
 			reason = "it is a week old"
 		case known && free < api.DiskReserve:
 			reason = "the disk is full"

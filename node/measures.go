@@ -5,6 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/monitor"
 )
 
@@ -12,6 +13,7 @@ import (
 func (n *Node) Usage() monitor.Usage {
 	u := monitor.Usage{MemoryBytes: n.process.Memory(), MemoryLimitBytes: n.process.MemoryLimit(), Refusal: n.process.Refusal()}
 	u.DiskFreeBytes, u.DiskCapacityBytes = n.replica.Store.Disk()
+	u.CheckpointUntil = api.Timestamp(n.checkpointer.untilMillis.Load())
 	return u
 }
 

@@ -200,6 +200,7 @@ func (n *Node) open(c *Config) (err error) {
 	if err := n.checkpointer.removeLeftovers(); err != nil {
 		return fmt.Errorf("open data directory %q: %w", c.DataDir, err)
 	}
+	n.checkpointer.noteExpiry()
 	n.noteVersion()
 	if n.cluster != nil {
 		n.cluster.ServePurgeProgress(n.purger.encodedProgress)

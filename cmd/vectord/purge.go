@@ -17,14 +17,18 @@ type purgeCmd struct {
 func (purgeCmd) Help() string {
 	return `Erases deleted and expired points, tasks and states from the files and events of all nodes. Delete the data first. Reads and
 writes continue. If a node is away, the command fails, and that node purges when it is back. Backups and snapshots of collections
-from before the purge keep the data.
+from before the purge keep the data. A purge removes the checkpoint that vectord rollback needs.
 
     vectord purge --url http://127.0.0.1:6333`
 }
 
+// purgeNotice is true for all nodes of a cluster, whichever of them has a checkpoint.
+const purgeNotice = "a purge also removes any checkpoint from before an upgrade, so vectord rollback cannot go back afterwards"
+
 // Run purges, or shows the latest purge.
 func (c *purgeCmd) Run(s *session, server *client.Client) error {
 	if !c.Status {
+		fmt.Fprintln(s.Stderr, purgeNotice)
 		if err := server.Purge(s.Ctx); err != nil {
 			return err
 		}

@@ -20,5 +20,6 @@ func TestPurge(t *testing.T) {
 	f(exitError, "403", "--api-key", "reader")
 	f(exitError, "nobody has requested a purge", "--api-key", "admin", "--status")
 	f(exitOK, "all nodes have erased", "--api-key", "admin")
+	f(exitOK, "removes any checkpoint", "--api-key", "admin")
 	f(exitOK, "is completed", "--api-key", "admin", "--status")
 }

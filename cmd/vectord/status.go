@@ -154,6 +154,10 @@ func (s *serverStatus) print(out io.Writer, address string) error {
 	if n := s.Node; n != nil {
 		row("version", fmt.Sprintf("%s, started %s ago", n.Version, age(n.StartedAt)))
 		row("usage", describeUsage(&n.Usage))
+		if n.CheckpointUntil != 0 {
+			row("checkpoint", fmt.Sprintf("from before the upgrade, for vectord rollback; kept until %s or a purge",
+				n.CheckpointUntil.Time().UTC().Format(time.RFC3339)))
+		}
 	} else {
 		row("access", "limited: this is only what the token may read")
 	}

@@ -97,6 +97,7 @@ type tenantEraseCmd struct {
 
 // Run erases the tenant.
 func (c *tenantEraseCmd) Run(s *session) error {
+	fmt.Fprintln(s.Stderr, "erasing ends with a purge; "+purgeNotice)
 	if c.Yes {
 		return c.tenant().Erase(s.Ctx, c.Moved, s.Stdout, s.Stderr)
 	}

@@ -270,6 +270,7 @@ func TestTenantErase(test *testing.T) {
 	t.call("POST", "/queues/"+api.LearningQueue+"/tasks", `{"payload":{"collection":"deleted:acme"}}`)
 	others := t.contentOf("globex")
 	t.expect(exitError, "add --yes", "tenant", "erase", "acme")
+	t.expect(exitError, "removes any checkpoint", "tenant", "erase", "acme")
 	t.expect(exitError, "4 tasks,", "tenant", "erase", "acme") // the fifth only belongs to one of its runs
 	t.expect(exitOK, "5 tasks deleted", "tenant", "erase", "acme", "--yes")
 	t.expect(exitOK, "has no data of tenant", "tenant", "erase", "acme", "--yes")

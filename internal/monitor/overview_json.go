@@ -146,6 +146,10 @@ type Usage struct {
 	DiskFreeBytes     uint64 `json:"disk_free_bytes"`     // 0: unknown
 	DiskCapacityBytes uint64 `json:"disk_capacity_bytes"` // 0: unknown
 
+	// CheckpointUntil is when the node removes its checkpoint from before an upgrade, at the latest.
+	// 0: it has none.
+	CheckpointUntil api.Timestamp `json:"checkpoint_until,omitzero"`
+
 	// Refusal is why the node refuses writes that add data. nil: it accepts them.
 	Refusal error `json:"-"`
 }
