@@ -51,7 +51,7 @@ func (f faultyFollower) ConnectLeader(ctx context.Context, team string) (_ net.C
 	return f.conn, err
 }
 
-// expectEndByPanic reads until the connection ends. One panic must have been counted by then.
+// expectEndByPanic reads until the connection ends, and expects one more counted panic.
 func (r raw) expectEndByPanic(before uint64) {
 	r.t.Helper()
 	for ok := true; ok; {

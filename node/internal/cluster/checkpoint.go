@@ -69,7 +69,7 @@ func (l *Layout) CheckRollback(dir string) error {
 }
 
 // describeCheckpoint records the Layout of a new checkpoint. No group may be open yet, so that the
-// data are still those of the checkpoint.
+// data still equal the checkpoint.
 func (m *Member) describeCheckpoint(db *engine.DB) error {
 	collections, _, err := db.DistributedCollections()
 	if err != nil {
@@ -105,8 +105,8 @@ func (m *Member) describeCheckpoint(db *engine.DB) error {
 	})
 }
 
-// isReceiving reports whether a shard that is not open has moved to this node, and its log lacks the
-// end of that move. The catalog cannot tell, because it records only the beginning.
+// isReceiving reports whether a shard that is not open has moved to this node, and its log lacks
+// the end of that move. The catalog cannot tell, because it records only the beginning.
 func (m *Member) isReceiving(p api.ShardPlacement) bool {
 	if len(p.Former) == 0 || !slices.Contains(p.Nodes, m.id) {
 		return false

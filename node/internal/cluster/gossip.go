@@ -50,8 +50,8 @@ func (m *Member) openGossip(registerer prometheus.Registerer) error {
 	return nil
 }
 
-// gossipSeeds returns the addresses of Config.Join, and those of the other members. Gossip stores
-// nothing, so without these a cluster that restarts without Config.Join would never gossip again.
+// gossipSeeds returns Config.Join and the addresses of the other members. Gossip stores nothing, so
+// a cluster that restarts without Config.Join has no other way to gossip again.
 func (m *Member) gossipSeeds() ([]string, error) {
 	members, err := m.group.Members()
 	if err != nil {
