@@ -21,6 +21,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/schema"
 	"github.com/vectord/vectord/engine/internal/snapshot"
+	"github.com/vectord/vectord/internal/admission"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/reqctx"
@@ -33,8 +34,10 @@ type cluster struct {
 	base *fieldBench
 	// commandBytes is the limit of the DBs that are created from now on; 0: the usual one.
 	commandBytes int
-	// version is that of the logs of the DBs that are created from now on; 0: the newest.
+	// version is the log version of the DBs that are created from now on; 0: the newest.
 	version uint32
+	// pendingTurns is how many writes by filter may propose at once in each DB; 0: one.
+	pendingTurns int
 
 	mu     sync.Mutex // guards the fields below
 	shards map[uint32]*fieldBench
@@ -63,6 +66,7 @@ func (c *cluster) startDB(ofShard bool) *fieldBench {
 	// The log of the tests begins at time 0, and idempotency records of replaced shards are only read
 	// for a day.
 	b.db.now = func() int64 { return 0 }
+	b.db.pending.turns = *admission.NewTurns[uint32](max(c.pendingTurns, 1))
 	b.start()
 	c.t.Cleanup(b.stop)
 	return b

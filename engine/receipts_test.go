@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/internal/effect"
 	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/logversion"
+	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/testutil"
 )
 
@@ -67,7 +68,7 @@ func newHistory(t *testing.T, seed uint64, cut int) *history {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	h := &history{T: t, rng: rand.New(rand.NewPCG(seed, uint64(1+cut))), keyed: seed%8 != 1}
 	h.cluster = &cluster{t: t, shards: map[uint32]*fieldBench{}, down: map[uint32]bool{},
-		commandBytes: []int{0, 700, 1500, 3000}[rng.IntN(4)]}
+		commandBytes: []int{0, 700, 1500, 3000}[rng.IntN(4)], pendingTurns: 2}
 	if h.keyed && rng.IntN(4) == 0 {
 		h.version = logversion.First
 	}
@@ -106,12 +107,14 @@ func (h *history) attempt(co *Coordinator, cut int, mayPause bool) (reached bool
 	pauses := !h.keyed || mayPause && h.rng.IntN(2) == 0
 	losesResponse, refusesRest := h.rng.IntN(2) == 0, h.rng.IntN(2) == 0
 
-	ctx := intercepting(h.Context(), func(earlier int, command []byte, propose proposeFunc) (logentry.Result, error) {
+	// The attempts must not wait for each other's turns, because one runs while the other pauses.
+	ctx := reqctx.WithTenant(h.Context(), fmt.Sprint("outer: ", mayPause))
+	ctx = intercepting(ctx, func(earlier int, _ []byte, propose proposeFunc) (logentry.Result, error) {
 		isCut := earlier == cut
 		reached = reached || isCut
 		switch {
 		case pauses && isCut:
-			h.meanwhile(command)
+			h.meanwhile()
 		case pauses:
 		case isCut && losesResponse:
 			_, _ = propose()
@@ -136,13 +139,10 @@ func (h *history) attempt(co *Coordinator, cut int, mayPause bool) (reached bool
 }
 
 // meanwhile runs while an attempt waits before a command.
-func (h *history) meanwhile(command []byte) {
+func (h *history) meanwhile() {
 	h.write.overwrite()
 	h.maybeChange()
-
-	// Such a command has the turn of its collection, for which the other attempt would wait.
-	filtered, err := commands.DecodeFilteredWrite(commands.Kind(command[1]), command[2:])
-	if !h.keyed || err == nil && !filtered.Resolved {
+	if !h.keyed {
 		return
 	}
 
