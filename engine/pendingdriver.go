@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/engine/internal/commands"
 	"github.com/vectord/vectord/engine/internal/query"
 	"github.com/vectord/vectord/engine/internal/shard"
+	"github.com/vectord/vectord/internal/logentry"
 	"github.com/vectord/vectord/internal/service"
 )
 
@@ -134,9 +135,7 @@ func (d *pendingDriver) proposePart(ctx context.Context, col *catalog.Collection
 			return err
 		}
 		c := commands.ContinueWrite{Shard: s.ID, Write: w.Index, Left: left + len(ids), Last: last, IDs: ids}
-		d.turn <- struct{}{}
-		r, err := d.log.Propose(ctx, s.Group, c.Append(nil))
-		<-d.turn
+		r, err := d.proposeInTurn(ctx, s.Group, c.Append(nil))
 		if err = cmp.Or(err, r.Err); err != nil {
 			return err
 		}
@@ -144,4 +143,10 @@ func (d *pendingDriver) proposePart(ctx context.Context, col *catalog.Collection
 			return nil
 		}
 	}
+}
+
+func (d *pendingDriver) proposeInTurn(ctx context.Context, group uint32, command []byte) (logentry.Result, error) {
+	d.turn <- struct{}{}
+	defer func() { <-d.turn }()
+	return d.log.Propose(ctx, group, command)
 }
