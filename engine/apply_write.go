@@ -15,7 +15,7 @@ var errCollectionGone = api.Errorf(api.KindNotFound, "the collection was deleted
 
 // written is the result of a command that changes points.
 type written struct {
-	// index is the highest log index of the request in this shard; 0: that of the command.
+	// index is the highest log index of the request in this shard; 0: the command's index.
 	index   uint64
 	changed bool // this attempt of the request, or another one, has had an effect
 	deleted int  // points

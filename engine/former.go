@@ -138,8 +138,8 @@ type formerRecord struct {
 	isEnd bool // it is that of the home shard
 }
 
-// readFormer adds the records under former keys to w.earlier. What a layout has got depends on what
-// the one before has left, so it reads one after the other.
+// readFormer adds the records under former keys to w.earlier. A layout's items depend on the
+// records of the previous layout, so it reads the layouts in order.
 func (w *runningWrite) readFormer(ctx context.Context) error {
 	if !w.hasFormerKeys() {
 		return nil

@@ -165,11 +165,13 @@ func (w *runningWrite) partsOf(ctx context.Context, g *group) ([]*Part, error) {
 // markFinal spares a shard the receipt for a temporary key if no other shard has a part. Once that
 // shard has applied its part, nobody sends the group again.
 func markFinal(parts []*Part) {
-	parts = slices.DeleteFunc(slices.Clone(parts), func(p *Part) bool { return p == nil })
-	if len(parts) == 1 {
-		parts[0].Request.Final = true
+	first := slices.IndexFunc(parts, isPart)
+	if first >= 0 && !slices.ContainsFunc(parts[first+1:], isPart) {
+		parts[first].Request.Final = true
 	}
 }
+
+func isPart(p *Part) bool { return p != nil }
 
 // resolveForLedger lets a group with a filter name the points that match now. A ledger has no
 // leader that could be trusted with a pending write. The commands also contain the filter, and

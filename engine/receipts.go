@@ -15,9 +15,9 @@ import (
 // write reads them only to answer a repetition without checking or embedding it again, and to
 // refuse a key that belongs to another request.
 //
-// That request may have changed any shard. In the main DB, a write simply reads all of them. Of
-// distributed shards, one is the key's home: it gets a command with the first step, even if that
-// changes none of its points. So a new write asks only one shard.
+// That request may have changed any shard. In the main DB, a write simply reads all of them. One
+// distributed shard is the key's home: it gets a command with the first step, even if that changes
+// none of its points. So a new write asks only one shard.
 
 // earlierAttempts is what the shards have recorded of a write.
 type earlierAttempts struct {
@@ -50,7 +50,7 @@ func (w *runningWrite) mustAnnounce(parts []*Part) bool {
 	if w.announced || w.request == nil {
 		return false
 	}
-	return w.collection.Distributed || !slices.ContainsFunc(parts, func(p *Part) bool { return p != nil })
+	return w.collection.Distributed || !slices.ContainsFunc(parts, isPart)
 }
 
 // applyRecognizesRepetition reports whether a write goes only to its distributed home shard. Asking

@@ -46,8 +46,8 @@ type mainDB interface {
 	writePart(ctx, waitCtx context.Context, col *catalog.Collection, shardIndex int, part Part) (Written, error)
 	// idempotencyRecord returns a record of such a shard, or the zero value.
 	idempotencyRecord(col *catalog.Collection, shardIndex int, key [16]byte) (logentry.IdempotencyRecord, error)
-	// awaitPending waits for a pending write that this DB has applied, and awaitAccepted for one that
-	// its log has accepted. The id 0 means all pending writes of the collection.
+	// awaitPending waits for a pending write that this DB has applied. For awaitAccepted, it is
+	// enough that the log has the write. The id 0 means all pending writes of the collection.
 	awaitPending(ctx context.Context, collection uint32, id uint64) (done int, err error)
 	awaitAccepted(ctx context.Context, collection uint32, id uint64) error
 	// awaitField is collectionWrite.AwaitField.

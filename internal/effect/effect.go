@@ -31,7 +31,7 @@ func NotAccepted(reason any) error { return newError(api.KindTimeout, api.Effect
 func Unknown(kind api.Kind, reason any) error { return newError(kind, api.EffectUnknown, reason) }
 
 // Unfinished returns the error of a request that has stopped waiting for work that it has begun.
-// The text must tell what is done, or continues.
+// The text must name the work that has ended, or continues.
 func Unfinished(kind api.Kind, format string, args ...any) error {
 	return &api.Error{Kind: kind, Effect: api.EffectUnknown, Text: fmt.Sprintf(format, args...)}
 }
@@ -49,7 +49,7 @@ type recordKey struct{}
 func Track(ctx context.Context) (context.Context, *Record) {
 	parent, _ := ctx.Value(recordKey{}).(*Record)
 	r := &Record{parent: parent}
-	return context.WithValue(ctx, recordKey{}, r), r
+	return r.In(ctx), r
 }
 
 // In returns a context whose notes go to r.

@@ -62,7 +62,7 @@ func ByID(step int, ops []api.Operation) Numbered {
 	return sorted.Numbered
 }
 
-// Concat returns the operations of n, followed by those of a later step.
+// Concat returns the operations of n, followed by a later step's operations.
 func (n Numbered) Concat(later Numbered) Numbered {
 	return Numbered{append(n.Operations, later.Operations...), append(n.Numbers, later.Numbers...)}
 }

@@ -28,7 +28,7 @@ type Receipt struct {
 	Done []Progress
 	// Index is the highest log index of an entry that has extended Done.
 	Index uint64
-	// Outcome, if not empty, is the refusal or the result that has ended the write. See EncodeOutcome.
+	// Outcome, if not empty, is the refusal or result that ended the write. See EncodeOutcome.
 	Outcome []byte
 }
 
