@@ -273,6 +273,7 @@ func TestHTTPPassesReasonsOn(t *testing.T) {
 	f(404, `{"error":"pull the model first"}`, api.KindUnsupported, "404 Not Found: pull the model first")
 	f(422, `{"detail":"bad input"}`, api.KindUnprocessable, ": bad input")
 	f(429, `{"error":{"message":"pay","code":"insufficient_quota"}}`, api.KindUnsupported, ": pay")
+	f(429, `{"error":{"message":"wait","docs":["insufficient_quota"]}}`, api.KindOverloaded, ": wait, after attempt 1")
 	f(429, `{"error":{"message":"Request too large for m"}}`, api.KindUnprocessable, "too large for m")
 	f(500, `{"error":{"message":"input (602 tokens) is too large to process"}}`, api.KindUnprocessable, "to process")
 	f(500, "sk-1 failed\nat inner.example", api.KindOverloaded, ": [key] failed at [host], after attempt 1")

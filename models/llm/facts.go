@@ -84,19 +84,21 @@ type chatRequest struct {
 	CompletionTokensMax int             `json:"max_completion_tokens,omitempty"`
 }
 
-// adapt replaces an option that an endpoint names in its refusal, because no request fits all
-// endpoints. It returns false if it has nothing to replace. It never returns to a refused value.
-func (r *chatRequest) adapt(reason string, t *task) bool {
-	names := func(a, b string) bool { return strings.Contains(reason, a) || strings.Contains(reason, b) }
+// adapt replaces an option after a refusal, because no request fits all endpoints. If the endpoint
+// does not name one of them in param, adapt takes the next, and keeps the earlier replacements. It
+// returns false if it has nothing to replace. It never returns to a refused value.
+func (r *chatRequest) adapt(param string, t *task) bool {
+	isNamed := slices.Contains([]string{"response_format", "temperature", "max_tokens", "messages"}, param)
+	mayBe := func(option string) bool { return param == option || !isNamed }
 	switch {
-	case r.TokensMax != 0 && strings.Contains(reason, "max_completion_tokens"):
-		r.TokensMax, r.CompletionTokensMax = 0, r.TokensMax
-	case r.Temperature != nil && strings.Contains(reason, "temperature"):
-		r.Temperature = nil
-	case string(r.Format) == string(t.format(true)) && names("maxItems", "maxLength"):
+	case mayBe("response_format") && string(r.Format) == string(t.format(true)):
 		r.Format = t.format(false)
-	case string(r.Format) != anyObjectFormat && names("response_format", "json_schema"):
+	case mayBe("response_format") && string(r.Format) != anyObjectFormat:
 		r.Format = json.RawMessage(anyObjectFormat)
+	case mayBe("temperature") && r.Temperature != nil:
+		r.Temperature = nil
+	case mayBe("max_tokens") && r.TokensMax != 0:
+		r.TokensMax, r.CompletionTokensMax = 0, r.TokensMax
 	default:
 		return false
 	}
@@ -171,8 +173,12 @@ func (f *Finder) post(ctx context.Context, t *task, messages []api.Message) ([]b
 			return nil, err
 		}
 		response, err := f.endpoint.Post(ctx, body, responseBytesMax)
-		if err == nil || api.KindOf(err) != api.KindUnprocessable || !request.adapt(err.Error(), t) {
+		refused, ok := errors.AsType[*invalidRequestError](err)
+		if !ok {
 			return response, err
+		}
+		if !request.adapt(refused.param, t) {
+			return nil, err
 		}
 	}
 }

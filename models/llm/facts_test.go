@@ -123,26 +123,35 @@ func TestAnswersThatGoAstray(t *testing.T) {
 }
 
 func TestRefusedOptionsAreReplaced(t *testing.T) {
-	f := func(option, reason string, succeeds bool) {
+	f := func(option string, status int, refusal string, wantRequests int32, succeeds bool) {
 		t.Helper()
 		var requests atomic.Int32
 		_, err := ask(t, func(request string) (int, string) {
 			requests.Add(1)
 			if strings.Contains(request, option) {
-				return 400, reason
+				return status, refusal
 			}
 			return 200, `{"choices": [` + noFacts + `]}`
 		})
-		if (err == nil) != succeeds || requests.Load() != 2 {
-			t.Errorf("%s: %v after %d requests", option, err, requests.Load())
+		if (err == nil) != succeeds || requests.Load() != wantRequests {
+			t.Errorf("%s, %s: got %v after %d requests, want %d", option, refusal, err, requests.Load(), wantRequests)
 		}
 	}
-	f(`"json_schema"`, "This response_format type is unavailable", true)
-	f(`"maxLength":500`, "Invalid schema for response_format 'facts': 'maxLength' is not permitted.", true)
-	f(`"maxItems":50`, "For 'array' type, property 'maxItems' is not supported", true)
-	f(`"max_tokens":4096`, "Use 'max_completion_tokens' instead.", true)
-	f(`"temperature":0`, "'temperature' does not support 0 with this model", true)
-	f(`"response_format"`, "response_format is unknown", false)
+	naming := func(param string) string { return `{"error": {"message": "no", "param": "` + param + `"}}` }
+
+	f(`"maxLength":500`, 400, naming("response_format"), 2, true)
+	f(`"json_schema"`, 400, naming("response_format"), 3, true)
+	f(`"response_format"`, 400, naming("response_format"), 3, false)
+	f(`"max_tokens":4096`, 400, naming("max_tokens"), 2, true)
+	f(`"temperature":0`, 400, naming("temperature"), 2, true)
+	f(`"messages"`, 400, `{"error": {"message": "the word temperature is forbidden", "param": "messages"}}`, 1, false)
+
+	f(`"maxItems":50`, 400, "no", 2, true)
+	f(`"json_schema"`, 422, `{"error": {"message": "no", "param": null}}`, 3, true)
+	f(`"temperature":0`, 400, "no", 4, true)
+	f(`"max_tokens":4096`, 400, "no", 5, true)
+	f(`"messages"`, 400, "no", 5, false)
+	f(`"messages"`, 413, "no", 1, false)
 }
 
 func finderOf(t *testing.T, timeout time.Duration, handler http.HandlerFunc) *Finder {

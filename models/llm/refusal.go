@@ -1,7 +1,6 @@
 package llm
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -14,30 +13,39 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-var (
-	// tooLong matches reasons which say that a text will never fit. llama.cpp gives such a reason with
-	// status 500, and OpenAI with 429.
-	tooLong = regexp.MustCompile(
-		`(?i)\b(input|prompt)\b.{0,40}\b(is too (large|long)|is larger than|exceeds)|^request too large`)
-	// noCredit is the code with which OpenAI says that somebody must pay first. Its status is 429.
-	noCredit = []byte(`"insufficient_quota"`)
-)
+// tooLong matches reasons which say that a text will never fit. llama.cpp gives such a reason with
+// status 500, and OpenAI with 429. All other fields equal those of a failure that passes.
+var tooLong = regexp.MustCompile(
+	`(?i)\b(input|prompt)\b.{0,40}\b(is too (large|long)|is larger than|exceeds)|^request too large`)
+
+// noCredit is the code with which OpenAI says that somebody must pay first. Its status is 429.
+const noCredit = "insufficient_quota"
+
+// invalidRequestError is a refusal that other options in the request may avoid.
+type invalidRequestError struct {
+	error
+	param string // the field of the request that the endpoint blames; may be empty
+}
+
+func (e *invalidRequestError) Unwrap() error { return e.error }
 
 // refusal returns the error for a response with another status than 200. It is an *attemptError if
 // the same request may succeed later.
 func (e *Endpoint) refusal(response *http.Response) error {
 	body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytes)) // part of a reason is better than none
-	status, reason := response.StatusCode, e.presentable(reasonIn(body))
+	said := decodeRefusal(body)
+	status, reason := response.StatusCode, e.presentable(said.reason)
 	answer := " answers " + response.Status + ": " + reason
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden, status == http.StatusProxyAuthRequired:
 		// The reason may quote a part of the key, so only the operator gets it.
 		e.options.Logger.Warn("the "+e.options.What+" refuses the key", "model", e.options.Model, "reason", reason)
 		return e.Errorf(api.KindInternal, " answers %s", response.Status)
-	case status == http.StatusBadRequest, status == http.StatusRequestEntityTooLarge,
-		status == http.StatusUnprocessableEntity, tooLong.MatchString(reason):
+	case status == http.StatusBadRequest, status == http.StatusUnprocessableEntity:
+		return &invalidRequestError{e.Errorf(api.KindUnprocessable, "%s", answer), said.param}
+	case status == http.StatusRequestEntityTooLarge, tooLong.MatchString(reason):
 		return e.Errorf(api.KindUnprocessable, "%s", answer)
-	case isTemporary(status) && !bytes.Contains(body, noCredit):
+	case isTemporary(status) && said.code != noCredit && said.kind != noCredit:
 		err := errors.New("the " + e.options.What + answer)
 		return &attemptError{shown: err.Error(), cause: err, retryAfter: retryAfter(response.Header.Get("Retry-After"))}
 	}
@@ -51,24 +59,27 @@ func isTemporary(status int) bool {
 		status >= 500 && status != http.StatusNotImplemented && status != http.StatusHTTPVersionNotSupported
 }
 
-// reasonIn returns the message in the body of an error response, or "" if there is none.
-func reasonIn(body []byte) string {
+// refusalBody has the fields of an error response. Each may be empty.
+type refusalBody struct{ reason, kind, code, param string }
+
+func decodeRefusal(body []byte) refusalBody {
 	var fields map[string]any
 	if json.Unmarshal(body, &fields) != nil {
 		if text := strings.TrimSpace(string(body)); !strings.HasPrefix(text, "<") { // not a proxy's HTML page
-			return text
+			return refusalBody{reason: text}
 		}
-		return ""
+		return refusalBody{}
 	}
 	if inner, ok := fields["error"].(map[string]any); ok { // OpenAI, llama.cpp
 		fields = inner
 	}
-	for _, key := range []string{"message", "error", "detail"} { // vLLM; Ollama and TEI; FastAPI
-		if text, ok := fields[key].(string); ok && text != "" {
-			return text
-		}
+
+	field := func(key string) string {
+		text, _ := fields[key].(string)
+		return text
 	}
-	return ""
+	reason := cmp.Or(field("message"), field("error"), field("detail")) // vLLM; Ollama and TEI; FastAPI
+	return refusalBody{reason: reason, kind: field("type"), code: field("code"), param: field("param")}
 }
 
 // presentable shortens a reason to one line, and removes the key and the endpoint's host from it.
