@@ -371,7 +371,7 @@ func TestTenantKeepsAPointWithoutAText(test *testing.T) {
 	t.expect(exitOK, "warning: 1 point had no text", "change-model", "c", "vectord/minilm-static-256")
 
 	restore := []string{"tenant", "restore", "acme", t.dir, "--replace", "--text-field"}
-	t.expect(exitError, "no text in 2 points, such as "+id, append(restore, "title")...)
+	t.expect(exitError, "2 points, such as "+id, append(restore, "title")...)
 	t.expect(exitOK, "warning: restoring 1 point without a text", append(restore, "text")...)
 	if got := t.points("c"); !strings.Contains(got, api.FormerVectorsKey) || !strings.Contains(got, "kettle") {
 		t.Errorf("the points are %s", got)

@@ -210,9 +210,6 @@ func (s *session) changeModel(scratch string, c api.ModelChange) error {
 	return err
 }
 
-// examplePoint matches the id by which the problem of a change names a point without a text.
-var examplePoint = regexp.MustCompile(`, such as [0-9a-f-]+`)
-
 // awaitModel reads the info of a collection until its change of the model has ended. A problem
 // counts only if the change stands still, because a missing old model is one too.
 func awaitModel(ctx context.Context, stderr io.Writer, textField string, read func() (api.CollectionInfo, error)) error {
@@ -224,9 +221,9 @@ func awaitModel(ctx context.Context, stderr io.Writer, textField string, read fu
 		case err != nil || p == nil:
 			return err
 		case p.WithoutText > 0:
-			return fmt.Errorf("the payload key %q is no text in %s%s: name the right key with --text-field, "+
-				"or import the file into a new collection, give these points a text there, and export the tenant again",
-				textField, terminal.Counted(p.WithoutText, "point"), examplePoint.FindString(info.Problem))
+			return fmt.Errorf("the payload key %q has no usable text in %s: name the right key with --text-field, "+
+				"or import the file into a new collection, give these points a text there, and export the tenant again "+
+				"(the server said about its temporary copy: %s)", textField, terminal.Counted(p.WithoutText, "point"), info.Problem)
 		case info.Problem == "" || p.Embedded != embedded:
 			embedded, working = p.Embedded, time.Now()
 			bar.Show(fmt.Sprintf("%d of %d points embedded", p.Embedded, p.Points))

@@ -33,3 +33,15 @@ func TestAwaitModel(t *testing.T) {
 	f("<nil>", "the old model is missing", 0, 5, 9)
 	f("is down", "the endpoint is down", 0, 5, 5)
 }
+
+func TestAwaitModelPassesTheProblemOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const problem = "the new model refuses the text of point 7"
+		err := awaitModel(t.Context(), io.Discard, "text", func() (api.CollectionInfo, error) {
+			return api.CollectionInfo{Problem: problem, ModelChange: &api.ModelChangeProgress{WithoutText: 1}}, nil
+		})
+		if !strings.Contains(fmt.Sprint(err), problem) {
+			t.Errorf("got %v, want an error with %q", err, problem)
+		}
+	})
+}
