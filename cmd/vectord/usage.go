@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/alecthomas/kong"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/suggest"
 )
@@ -52,22 +52,47 @@ func normalize(node *kong.Node, args []string) []string {
 
 func isHelpFlag(arg string) bool { return arg == "--help" || arg == "-h" }
 
-// missingValue matches kong's error for a flag that comes last, or just before another flag.
-var missingValue = regexp.MustCompile(`^(--\S+): .*\((<EOL>|long flag)\).*`)
-
 // describeUsageError returns an error of the parser, and a line that names the command's help.
 func describeUsageError(err error) string {
-	text, command := missingValue.ReplaceAllString(err.Error(), "$1 needs a value"), "vectord"
+	text, command := err.Error(), "vectord"
 	if parsed, ok := errors.AsType[*kong.ParseError](err); ok && parsed.Context != nil {
 		if selected := parsed.Context.Selected(); selected != nil {
 			command = selected.FullPath()
 		}
-		if rest, ok := strings.CutPrefix(text, "unknown flag "); ok { // kong does not export this error
-			flag, _, _ := strings.Cut(rest, ",")
-			text = "unknown flag " + flag + suggestFlag(strings.TrimLeft(flag, "-"), parsed.Context.Flags())
-		}
+		text = cmp.Or(describeBadFlag(parsed.Context), text)
 	}
 	return fmt.Sprintf("%s\nRun \"%s --help\" for usage.", text, command)
+}
+
+// describeBadFlag returns the error for the argument at which the parser has stopped, if that is an
+// unknown flag or lacks its value. Otherwise it returns "". kong exports neither error.
+func describeBadFlag(c *kong.Context) string {
+	rest := c.Path[len(c.Path)-1].Remainder()
+	if c.Error == nil || len(rest) == 0 {
+		return ""
+	}
+	flagsHaveEnded := slices.Contains(c.Args[:len(c.Args)-len(rest)+1], "--")
+	if flagsHaveEnded || !strings.HasPrefix(rest[0], "-") || rest[0] == "-" {
+		return ""
+	}
+
+	given, _, _ := strings.Cut(rest[0], "=")
+	if !strings.HasPrefix(given, "--") {
+		given = rest[0][:2] // a value or more flags may follow
+	}
+	flags := c.Flags()
+	if node := cmp.Or(c.Selected(), c.Model.Node); node.DefaultCmd != nil {
+		flags = append(flags, node.DefaultCmd.Flags...)
+	}
+
+	at := slices.IndexFunc(flags, func(f *kong.Flag) bool { return given == "--"+f.Name || given == "-"+string(f.Short) })
+	if at < 0 {
+		return "unknown flag " + given + suggestFlag(strings.TrimLeft(given, "-"), flags)
+	}
+	if given == rest[0] && (len(rest) == 1 || strings.HasPrefix(rest[1], "--")) {
+		return "--" + flags[at].Name + " needs a value"
+	}
+	return ""
 }
 
 // suggestFlag returns the end of the error for an unknown flag. kong's own suggestion allows two
@@ -98,7 +123,7 @@ func describeError(command *kong.Context, err error) string {
 			"Coding assistants have their data at --url local."
 	}
 	refused, ok := errors.AsType[*client.Error](err)
-	if !ok || refused.Status/100 != 4 || refused.Text == "" || !onlyRefused(err, refused) {
+	if !ok || refused.Status/100 != 4 || refused.Text == "" || !onlyRefused(err) {
 		return err.Error()
 	}
 	// The command has added nothing, and the method and path mean nothing to its user.
@@ -110,12 +135,18 @@ func describeError(command *kong.Context, err error) string {
 }
 
 // onlyRefused reports whether err adds nothing to a refusal, except the method and the path.
-func onlyRefused(err error, refused *client.Error) bool {
-	var bare error = refused
-	if request, ok := errors.AsType[*client.RequestError](err); ok {
-		bare = &client.RequestError{Method: request.Method, Path: request.Path, Err: refused}
+func onlyRefused(err error) bool {
+	switch e := err.(type) { //nolint:errorlint // any other wrapper adds something
+	case *client.Error:
+		return true
+	case *client.RequestError:
+		return onlyRefused(e.Err)
+	case *client.Partial[api.Submitted]:
+		return len(e.Stored) == 0 && onlyRefused(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		return len(e.Unwrap()) == 1 && onlyRefused(e.Unwrap()[0])
 	}
-	return err.Error() == bare.Error()
+	return false
 }
 
 // serverIsAbsent reports whether the address in --url has refused the connection. Some commands
