@@ -2,7 +2,6 @@
 
 import * as ai from 'ai';
 import {Fail, Retry} from './index.js';
-import {messageOf} from './thrown.js';
 
 export type Model = ReturnType<typeof ai.wrapLanguageModel>;
 export type Response = Awaited<ReturnType<Model['doGenerate']>>;
@@ -47,18 +46,20 @@ export async function streamed(model: Model, params: Params, show: Show): Promis
         if (params.abortSignal?.aborted || !mayMeanNoStreams(error)) throw error;
 
         return generated(model, params, show).catch((second: unknown) => {
-            throw /^not implemented/i.test(messageOf(second)) ? error : second;
+            // A model with only one of the methods throws a plain error from the other.
+            if (second instanceof Error && second.constructor === Error && second !== error) second.cause ??= error;
+            throw second;
         });
     }
     return storable(await collect(stream, show));
 }
 
+/** No field says that a model cannot stream, so any final refusal gets one try without a stream. */
 function mayMeanNoStreams(error: unknown): boolean {
     if (error instanceof Retry || error instanceof Fail) return false;
 
     const {statusCode, isRetryable} = Object(error) as Partial<ai.APICallError>;
-    if (isRetryable) return false;
-    return statusCode === undefined || /stream/i.test(messageOf(error));
+    return !isRetryable && (statusCode === undefined || statusCode >= 400);
 }
 
 async function collect(stream: Stream, show: Show): Promise<Response> {

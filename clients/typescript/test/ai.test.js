@@ -208,13 +208,13 @@ test('a model call is retried after a 429, a 500 and a stream that breaks off', 
 });
 
 test('a later model call fails the task, and a rerun goes on from it', async (t) => {
-    const {model, chats} = await startModel(t, calls('pay'), fails(400), says('Paid.'));
+    const {model, chats} = await startModel(t, calls('pay'), fails(400), fails(400), says('Paid.')); // with a stream and without
     let paid = 0;
     const id = await startText(t, {...loop, model, tools: {pay: tool(() => ++paid)}});
     const {message, step} = await errorOf(id);
     assert.deepEqual([message, step], ['status 400', 'agent/model 2']);
     await client.tasks.rerun(id, step);
-    assert.deepEqual([await client.tasks.result(id), paid, chats.length], ['Paid.', 1, 3]);
+    assert.deepEqual([await client.tasks.result(id), paid, chats.length], ['Paid.', 1, 4]);
 });
 
 test('a long backoff frees the worker, and the SDK does not see it', async (t) => {

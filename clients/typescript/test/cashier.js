@@ -31,7 +31,7 @@ export class Cashier {
     #reply(body, step, response) {
         const {stream, stream_options, mayFail = true, ...request} = body;
         const refuse = (status, message) => response.writeHead(status).end(JSON.stringify({error: {message}}));
-        if (stream && body.model === 'mute') return refuse(400, 'this model cannot stream');
+        if (stream && body.model === 'mute') return refuse(400, 'this model only answers at once');
         if (this.isHolding) return;
 
         const call = JSON.stringify(request);
