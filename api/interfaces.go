@@ -159,7 +159,8 @@ type Documents interface {
 	Read(ctx context.Context, collection string, r DocumentRange) (DocumentText, error)
 	// List returns a page of documents, sorted by name.
 	List(ctx context.Context, collection string, l DocumentList) (DocumentPage, error)
-	// Delete deletes documents with their passages, and returns how many of them existed.
+	// Delete deletes documents with their passages, and returns how many of them existed. A client
+	// returns -1 if they are gone, but the response with their number was lost.
 	Delete(ctx context.Context, collection string, names []string) (int, error)
 }
 

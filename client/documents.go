@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/vectord/vectord/api"
@@ -81,7 +82,10 @@ func (c documents) List(ctx context.Context, collection string, l api.DocumentLi
 	return page, err
 }
 
-// Delete may count too few documents if a response is lost, and it repeats the request.
+// UnknownCount is the result of Documents.Delete if the documents are gone, but the response with
+// their number was lost.
+const UnknownCount = -1
+
 func (c documents) Delete(ctx context.Context, collection string, names []string) (int, error) {
 	if err := arguments.Accept(&names); err != nil {
 		return 0, err
@@ -89,7 +93,15 @@ func (c documents) Delete(ctx context.Context, collection string, names []string
 	var result struct {
 		Deleted int `json:"deleted"`
 	}
-	err := c.change(ctx, http.MethodPost, collectionPath(collection, "/documents/delete"),
-		rest.DocumentNames{Names: names}, &result)
-	return result.Deleted, err
+	var lost bool
+	r := request{method: http.MethodPost, path: collectionPath(collection, "/documents/delete"), mutating: true, lost: &lost}
+	if err := c.tell(ctx, r, rest.DocumentNames{Names: names}, &result); err != nil {
+		return 0, err
+	}
+
+	// The lost attempt may have deleted any document that the last one did not find.
+	if lost && result.Deleted < len(slices.Compact(slices.Sorted(slices.Values(names)))) {
+		return UnknownCount, nil
+	}
+	return result.Deleted, nil
 }

@@ -38,13 +38,17 @@ func (p *Partial[R]) Unwrap() error {
 
 // Resume sends the items that are not in Stored, tasks under their first idempotency keys. It
 // returns the results of all items, or another Partial. The items must not have changed.
+//
+// A Change has no key. So if a request that redrives tasks or sets their RunAt is in Unknown,
+// Resume sends nothing and returns an error.
 func (p *Partial[R]) Resume(ctx context.Context) ([]R, error) { return p.resume(ctx) }
 
 // manyItems is a call whose items of the type T each get a result of the type R.
 type manyItems[T, R any] struct {
 	items []T
 	// send returns a result for each item, also with an error. Each item that is not surely stored
-	// has an error with its own effect in its result.
+	// has an error with its own effect in its result. If the items do not fit into one request,
+	// send takes only the first ones, and returns their results.
 	send  func(context.Context, []T) ([]R, error)
 	errIn func(*R) *error
 }
@@ -52,30 +56,50 @@ type manyItems[T, R any] struct {
 func errInSubmitted(s *api.Submitted) *error { return &s.Err }
 func errInOutcome(o *api.CallOutcome) *error { return &o.Err }
 
+var errNotSent = api.Errorf(api.KindInternal, "not sent, because an earlier request has failed")
+
 // run makes the call.
 func (m manyItems[T, R]) run(ctx context.Context) ([]R, error) {
 	results, err := m.send(ctx, m.items)
-	return m.finish(results, err)
+	sent := len(results)
+	results = append(results, failAll(make([]R, len(m.items)-sent), m.errIn, errNotSent)...)
+	if err != nil {
+		return m.finish(results, err)
+	}
+	return m.finish(results, m.sendMissing(ctx, results, sent))
 }
 
 // resume sends the items whose earlier results have errors.
 func (m manyItems[T, R]) resume(ctx context.Context, earlier []R) ([]R, error) {
+	results := slices.Clone(earlier)
+	return m.finish(results, m.sendMissing(ctx, results, 0))
+}
+
+// sendMissing sends the items from first on whose results have errors, and replaces these results.
+// It stops at the first request that fails.
+func (m manyItems[T, R]) sendMissing(ctx context.Context, results []R, first int) error {
 	var positions []int
 	var items []T
-	for i := range earlier {
-		if *m.errIn(&earlier[i]) != nil {
+	for i := first; i < len(results); i++ {
+		if *m.errIn(&results[i]) != nil {
 			positions, items = append(positions, i), append(items, m.items[i])
 		}
 	}
 
-	later, err := m.send(ctx, items)
-	results := slices.Clone(earlier)
-	for at, i := range positions {
-		results[i] = later[at]
-		refusal := m.errIn(&results[i])
-		*refusal = afterLoss(*refusal, mayHaveEffect(*m.errIn(&earlier[i])))
+	for len(items) > 0 {
+		later, err := m.send(ctx, items)
+		sent := positions[:len(later)]
+		for at, i := range sent {
+			refusal := m.errIn(&later[at])
+			*refusal = afterLoss(*refusal, mayHaveEffect(*m.errIn(&results[i])))
+			results[i] = later[at]
+		}
+		if err != nil {
+			return withOrigin(err, sent)
+		}
+		positions, items = positions[len(sent):], items[len(sent):]
 	}
-	return m.finish(results, withOrigin(err, positions))
+	return nil
 }
 
 // withOrigin adds to the refusal of a request where in the call its items begin, because the server

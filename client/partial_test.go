@@ -123,6 +123,64 @@ func TestChangeResumes(t *testing.T) {
 	}
 }
 
+func TestAChangeThatMayRepeatAnEffectDoesNotResume(t *testing.T) {
+	f := func(change api.TaskChange, wantRequests int) {
+		t.Helper()
+		c, bodies := scripted(t, refusesWith(507, "none"), breaksWith(io.ErrUnexpectedEOF),
+			refusesWith(507, "none"), refusesWith(507, "none"))
+		change.Select.Queue = "q"
+
+		first := checkPartial[int](t, testutil.ErrOf(c.Tasks().Change(t.Context(), change)), "[] [] [0]")
+		second := checkPartial[int](t, testutil.ErrOf(first.Resume(t.Context())), "[] [0] []")
+		checkPartial[int](t, testutil.ErrOf(second.Resume(t.Context())), "[] [0] []")
+		checkPartial[int](t, testutil.ErrOf(first.Resume(t.Context())), "[] [0] []")
+		if len(*bodies) != wantRequests {
+			t.Errorf("%s: got %d requests, want %d", change.Action, len(*bodies), wantRequests)
+		}
+	}
+	f(api.TaskChange{Action: api.RedriveTasks}, 2)
+	f(api.TaskChange{Action: api.UpdateTasks, RunAt: 1}, 2)
+	f(api.TaskChange{Action: api.CancelTasks}, 4)
+}
+
+func TestSubmitDividesBySize(t *testing.T) {
+	accepts := func(n int) answer {
+		results := slices.Repeat([]string{`{"task_id":"01a20edb-0459-718d-898d-8548cd753421"}`}, n)
+		return responds(200, `{"result":{"tasks":[`+strings.Join(results, ",")+`]}}`)
+	}
+	c, bodies := scripted(t, accepts(9), refusesWith(400, "none"), accepts(9), accepts(1), accepts(10))
+	tasks := slices.Repeat([]api.NewTask{{Payload: []byte(`"` + strings.Repeat("x", 900_000) + `"`)}}, 19)
+
+	_, err := c.Tasks().Submit(t.Context(), "q", tasks)
+	if !strings.Contains(fmt.Sprint(err), "count from item 9)") {
+		t.Fatalf("got %v, want the refusal of a request that begins with item 9", err)
+	}
+	got, err := checkPartial[api.Submitted](t, err, "[0 1 2 3 4 5 6 7 8] [] [9 10 11 12 13 14 15 16 17 18]").Resume(t.Context())
+	if err != nil || len(got) != 19 || got[18].Err != nil || (*bodies)[1] != (*bodies)[2] {
+		t.Fatalf("got %d results and the error %v, want 19, and the second request again", len(got), err)
+	}
+
+	tasks[9].Ref = "a" // the server accepts all or none
+	testutil.Must(t, testutil.ErrOf(c.Tasks().Submit(t.Context(), "q", tasks[:10])))
+}
+
+func TestDeleteOfDocumentsReturnsNoWrongNumber(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := func(first answer, deleted, want int) {
+			t.Helper()
+			c, _ := scripted(t, first, responds(200, fmt.Sprintf(`{"result":{"deleted":%d}}`, deleted)))
+			c.attempts = 2
+			if got, err := c.Documents().Delete(t.Context(), "c", []string{"a", "b", "a"}); got != want || err != nil {
+				t.Errorf("got %d and the error %v, want %d", got, err, want)
+			}
+		}
+		f(refusesWith(503, "none"), 0, 0)
+		f(breaksWith(io.ErrUnexpectedEOF), 0, -1)
+		f(breaksWith(io.ErrUnexpectedEOF), 1, -1)
+		f(breaksWith(io.ErrUnexpectedEOF), 2, 2)
+	})
+}
+
 // heldTransport lets a test respond to submissions.
 type heldTransport struct {
 	transport

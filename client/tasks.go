@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strconv"
@@ -23,45 +24,80 @@ type tasks struct{ *Client }
 
 func taskPath(id api.TaskID, rest string) string { return "/tasks/" + id.String() + rest }
 
+// submissionBytesMax limits the tasks in one request, unless the server must get them together.
+const submissionBytesMax = 8 << 20
+
 // Submit gives a new idempotency key to each task that has none. So it can send all tasks again if
-// the connection breaks. The error of its request is a *Partial[api.Submitted], and so is the Err
+// the connection breaks. It divides large tasks into several requests, unless they refer to each
+// other or to other queues. The error of a request is a *Partial[api.Submitted], and so is the Err
 // of a task that may be stored.
 func (c tasks) Submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
 	if err := arguments.Tasks(&tasks); err != nil {
 		return nil, err
 	}
 
+	bytesMax := submissionBytesMax
+	if slices.ContainsFunc(tasks, func(t api.NewTask) bool { return t.Ref != "" || t.OtherQueue != "" }) {
+		bytesMax = math.MaxInt
+	}
+
 	send := func(ctx context.Context, tasks []api.NewTask) ([]api.Submitted, error) {
-		results, err := c.submit(ctx, queue, tasks)
+		results, n, err := c.submit(ctx, queue, tasks, bytesMax)
 		if err != nil {
-			results = failAll(make([]api.Submitted, len(tasks)), errInSubmitted, err)
+			results = failAll(make([]api.Submitted, n), errInSubmitted, err)
 		}
 		return results, err
 	}
 	return manyItems[api.NewTask, api.Submitted]{tasks, send, errInSubmitted}.run(ctx)
 }
 
-// submit makes one request. It writes the new keys into tasks.
-func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([]api.Submitted, error) {
+// encodeSubmission returns a body with the first n tasks: one, or as many as fit into bytesMax.
+func encodeSubmission(tasks []api.NewTask, bytesMax int) (body []byte, n int, err error) {
+	body = []byte(`{"tasks":[`)
+	for ; n < len(tasks); n++ {
+		task, err := rest.Marshal(&tasks[n])
+		if err != nil {
+			return nil, 0, err
+		}
+		if n > 0 && len(body)+len(task) > bytesMax {
+			break
+		}
+
+		if n > 0 {
+			body = append(body, ',')
+		}
+		body = append(body, task...)
+	}
+	return append(body, "]}"...), n, nil
+}
+
+// submit makes one request with the first n tasks, see encodeSubmission. It writes new keys into
+// all tasks.
+func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask, bytesMax int) (_ []api.Submitted, n int, err error) {
 	// checkPath would report a missing queue, but a submission creates its queue.
 	if err := api.CheckName("queue", queue); err != nil {
-		return nil, err
+		return nil, 0, err
 	}
 	for i := range tasks {
 		if tasks[i].IdempotencyKey == "" {
 			tasks[i].IdempotencyKey = newIdempotencyKey()
 		}
 	}
-	var result rest.SubmittedTasks
+
 	var lost bool
 	r := request{method: http.MethodPost, path: queuePath(queue, "/tasks"), mutating: true, lost: &lost}
-	if err := c.tell(ctx, r, rest.NewTasks{Tasks: &tasks}, &result); err != nil {
-		return nil, err
+	if r.body, n, err = encodeSubmission(tasks, bytesMax); err != nil {
+		return nil, 0, r.failed(unencodable(err), api.EffectNone)
 	}
-	if len(result.Tasks) != len(tasks) {
-		return nil, r.failed(fmt.Errorf("%w: %d tasks have %d results", errResponse, len(tasks), len(result.Tasks)), api.EffectUnknown)
+	var result rest.SubmittedTasks
+	if err := c.call(ctx, r, &result); err != nil {
+		return nil, n, err
 	}
-	out := make([]api.Submitted, len(tasks))
+	if len(result.Tasks) != n {
+		return nil, n, r.failed(fmt.Errorf("%w: %d tasks have %d results", errResponse, n, len(result.Tasks)), api.EffectUnknown)
+	}
+
+	out := make([]api.Submitted, n)
 	for i := range result.Tasks {
 		if t := &result.Tasks[i]; t.Error == "" {
 			out[i] = t.Submitted
@@ -69,7 +105,7 @@ func (c tasks) submit(ctx context.Context, queue string, tasks []api.NewTask) ([
 			out[i].Err = afterLoss(errorOf(t.Refusal()), lost)
 		}
 	}
-	return out, nil
+	return out, n, nil
 }
 
 func (c tasks) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, error) {
@@ -181,8 +217,6 @@ func (c tasks) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOut
 	}
 	return outcomes, nil
 }
-
-var errNotSent = api.Errorf(api.KindInternal, "not sent, because an earlier request has failed")
 
 // callTasks sends a body with n calls, and returns the outcome of each.
 func (c tasks) callTasks(ctx context.Context, path string, body any, n int) ([]api.CallOutcome, error) {
@@ -321,34 +355,53 @@ func (c tasks) Change(ctx context.Context, t api.TaskChange) (changed int, err e
 	if err := arguments.Accept(&t); err != nil {
 		return 0, err
 	}
-	counts, err := c.changeAll(ctx, t, nil, false)
+	counts, err := (&runningChange{client: c.Client, next: t}).goOn(ctx)
 	for _, n := range counts {
 		changed += n
 	}
 	return changed, err
 }
 
-// changeAll appends the number of changed tasks of each request to counts. lost says whether its
-// first request may have taken effect before.
-func (c tasks) changeAll(ctx context.Context, t api.TaskChange, counts []int, lost bool) ([]int, error) {
-	for {
+// runningChange is the state of a Change. The call and all its resumptions share it.
+type runningChange struct {
+	client *Client
+	next   api.TaskChange // the request to send
+	counts []int          // the changed tasks of each earlier request
+	lost   bool           // next may have taken effect
+	done   bool
+}
+
+// goOn sends the remaining requests, and returns the counts of all.
+func (c *runningChange) goOn(ctx context.Context) ([]int, error) {
+	// A task may have failed again, or begun another wait, and the server cannot tell a repetition.
+	if c.lost && (c.next.Action == api.RedriveTasks || c.next.RunAt != 0) {
+		return c.failed(errCannotResume)
+	}
+
+	for !c.done {
 		var result rest.ChangedTasks
-		if err := c.changeOnce(ctx, http.MethodPost, "/tasks/change", t, &result); err != nil {
-			lost = lost || mayHaveEffect(err)
-			p := &Partial[int]{Stored: maps.Collect(slices.All(counts)), NotStored: []int{len(counts)}, err: err}
-			if lost {
-				p.Unknown, p.NotStored = p.NotStored, nil
-			}
-			p.resume = func(ctx context.Context) ([]int, error) { return c.changeAll(ctx, t, slices.Clone(counts), lost) }
-			return counts, p
+		if err := c.client.changeOnce(ctx, http.MethodPost, "/tasks/change", c.next, &result); err != nil {
+			c.lost = c.lost || mayHaveEffect(err)
+			return c.failed(err)
 		}
 
-		counts, lost = append(counts, result.Changed), false
-		if result.NextAfter == nil {
-			return counts, nil
+		c.counts, c.lost, c.done = append(c.counts, result.Changed), false, result.NextAfter == nil
+		if !c.done {
+			c.next.Select.After = *result.NextAfter
 		}
-		t.Select.After = *result.NextAfter
 	}
+	return slices.Clone(c.counts), nil
+}
+
+var errCannotResume = api.Errorf(api.KindConflict,
+	"the change may have taken effect, and a repetition could run tasks twice: look at the tasks first")
+
+func (c *runningChange) failed(err error) ([]int, error) {
+	p := &Partial[int]{Stored: maps.Collect(slices.All(c.counts)), NotStored: []int{len(c.counts)}, err: err, resume: c.goOn}
+	if c.lost {
+		p.Unknown, p.NotStored = p.NotStored, nil
+	}
+	return slices.Clone(c.counts), p
 }
 
 func (c tasks) Decisions(ctx context.Context, id api.TaskID) ([]api.Decision, error) {

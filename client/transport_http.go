@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/url"
@@ -275,7 +276,10 @@ func (t *httpTransport) submitAll(queue string, messages []wire.NewTask) ([]api.
 		}
 	}
 	sent, err := together(tasks,
-		func(tasks []api.NewTask) ([]api.Submitted, error) { return t.tasks.submit(t.ctx, queue, tasks) },
+		func(tasks []api.NewTask) ([]api.Submitted, error) {
+			results, _, err := t.tasks.submit(t.ctx, queue, tasks, math.MaxInt) // the batcher has limited their size
+			return results, err
+		},
 		func(err error) api.Submitted { return api.Submitted{Err: err} })
 	for i, result := range sent {
 		result.Err = withStatus(result.Err)

@@ -90,13 +90,17 @@ func (c *documentsDeleteCmd) Run(s *session, server *client.Client) error {
 			c.Names = append(c.Names, d.Name)
 		}
 	}
-	deleted := 0
+	deleted, isCounted := 0, true
 	for names := range slices.Chunk(c.Names, api.MaxDocuments) {
 		n, err := server.Documents().Delete(s.Ctx, c.Collection, names)
 		if err != nil {
 			return err
 		}
-		deleted += n
+		deleted, isCounted = deleted+n, isCounted && n != client.UnknownCount
+	}
+	if !isCounted {
+		_, err := fmt.Fprintln(s.Stdout, "the documents are gone, but the response with their number was lost")
+		return err
 	}
 	if deleted == 0 {
 		return errors.New("there are no such documents; vectord documents list shows their names")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import datetime
 import json
 import pickle
 
@@ -223,7 +224,7 @@ def test_cut_documents_go_on(client, hasty, proxy, queue):
 
     stored = f(lambda documents: documents.add_many(({"name": name, "text": "Tea."} for name in names), wait=False))
     assert [one.name for one in stored] == names
-    assert f(lambda documents: documents.delete(*names)) == 1000
+    assert f(lambda documents: documents.delete(*names)) is None
     assert not list(client.documents(queue).list())
 
 
@@ -270,3 +271,31 @@ def test_a_change_goes_on():
         client.tasks.change("cancel", queue="q")
     assert (raised.value.effect, raised.value.stored, raised.value.resume()) == ("unknown", {0: 5}, 7)
     assert json.loads(requests[2].content)["select"] == {"queue": "q", "after": "t"}
+
+
+def test_a_change_that_may_repeat_an_effect_does_not_resume():
+    def f(action, **fields):
+        client, requests = scripted(refusal(507, "none"), httpx.ReadError("reset"), result({"changed": 1}))
+        with pytest.raises(vectord.VectordError) as first:
+            client.tasks.change(action, queue="q", **fields)
+        with pytest.raises(vectord.Unavailable) as second:
+            first.value.resume()
+        assert (counts(second.value), second.value.resume) == ((0, 1, 0), None)
+
+        with pytest.raises(vectord.VectordError) as third:
+            first.value.resume()
+        assert (third.value.effect, len(requests)) == ("unknown", 2)
+
+    f("redrive")
+    f("update", run_at=datetime.datetime.now(datetime.UTC))
+
+
+def test_a_delete_of_documents_returns_no_wrong_number():
+    def f(first, deleted, want):
+        client, _ = scripted(first, result({"deleted": deleted}))
+        assert client.documents("c").delete("a", "b", "a") == want
+
+    f(refusal(503, "none"), 0, 0)
+    f(httpx.ReadError("reset"), 0, None)
+    f(httpx.ReadError("reset"), 1, None)
+    f(httpx.ReadError("reset"), 2, 2)

@@ -1,7 +1,7 @@
 import {invalid} from './errors.js';
 import {fromServer, stringify} from './json.js';
-import {batches, batchMax, builtInModelSize, createCollection, type Write} from './memories.js';
-import {Progress, slices, type StopOptions} from './progress.js';
+import {batchMax, builtInModelSize, createCollection, encodedBatches, type Write} from './memories.js';
+import {batches, Progress, type StopOptions} from './progress.js';
 import {pathOf, type Transport} from './transport.js';
 
 const vectorsWaitMs = 20_000; // how long the server waits for the vectors of new passages
@@ -159,7 +159,7 @@ export class Documents {
         const blank = bodies.find((body) => (body['text'] ?? body['pages'] ?? null) === null);
         if (blank) throw invalid(`document ${JSON.stringify(blank['name'])} has neither text nor pages`);
 
-        const requests = batches(bodies, (list) => `{"documents":[${list}]}`);
+        const requests = encodedBatches(bodies, (list) => `{"documents":[${list}]}`);
         const progress = new Progress<StoredDocument>(bodies);
         const store = async () => {
             for (const {positions, content} of requests) {
@@ -214,19 +214,24 @@ export class Documents {
     }
 
     /**
-     * Deletes documents with their passages, and returns how many of them existed. An error has the
-     * names that are gone in `stored`, and its `resume()` deletes the others.
+     * Deletes documents with their passages, and returns how many of them existed. It returns
+     * `undefined` if they are gone, but a response with their number was lost.
+     *
+     * An error has the names that are gone in `stored`, and its `resume()` deletes the others.
      */
-    async delete(names: string | readonly string[], {signal}: StopOptions = {}): Promise<number> {
+    async delete(names: string | readonly string[], {signal}: StopOptions = {}): Promise<number | undefined> {
         const all = [names].flat();
         const progress = new Progress<string>(all);
-        let deleted = 0;
+        let deleted: number | undefined = 0;
         const deleteMissing = async () => {
-            for (const batch of slices(progress.missing(), batchMax)) {
+            for (const batch of batches(progress.missing(), batchMax)) {
                 const some = batch.map((i) => all[i] as string);
                 const answer = await progress.sendBatch(batch, (options) => this.transport.call<{deleted: number}>('POST', `${this.path}/delete`, {body: {names: some}, ...options}));
-                deleted += answer.deleted;
                 progress.store(batch, some);
+
+                // A lost attempt may have deleted any document that the last one did not find.
+                const isExact = answer.deleted === new Set(some).size || !progress.wasDoubted(batch);
+                deleted = isExact && deleted !== undefined ? deleted + answer.deleted : undefined;
             }
             return deleted;
         };

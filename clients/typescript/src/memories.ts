@@ -1,7 +1,7 @@
 import {type Duration, toSeconds} from './duration.js';
 import {Conflict, invalid, InvalidRequest, NotFound} from './errors.js';
 import {fromServer} from './json.js';
-import {batchLengthMax, Progress, type StopOptions} from './progress.js';
+import {batches, jsonLimit, Progress, type StopOptions} from './progress.js';
 import {encodeBody, newKey, pathOf, type SendOptions, type Transport} from './transport.js';
 
 export const batchMax = 1000; // memories or documents in one request
@@ -216,7 +216,7 @@ export class Memories {
         const items = Array.from(memories, (memory) => ({...memory}));
         const action = dedup ? `,"dedup":${encodeBody({action: dedup})}` : '';
         const contentOf = (list: string) => `{"memories":[${list}]${action}}`;
-        return this.write(items, batches(items.map(memoryBody), contentOf), key);
+        return this.write(items, encodedBatches(items.map(memoryBody), contentOf), key);
     }
 
     /** Prepares a write that sends each batch always under the same key. */
@@ -363,24 +363,9 @@ export interface Write<Result> {
  * Divides new memories or documents into requests that the server accepts, and embeds within
  * seconds. Idempotency keys rely on equal bodies getting equal batches.
  */
-export function batches(bodies: Record<string, unknown>[], contentOf: (list: string) => string): Batch[] {
+export function encodedBatches(bodies: Record<string, unknown>[], contentOf: (list: string) => string): Batch[] {
     const encoded = bodies.map(encodeBody);
-    const groups: number[][] = [];
-    let characters = 0;
-    let length = 0;
-    for (const [i, body] of bodies.entries()) {
-        const size = String(body['text'] ?? body['pages']).length;
-        const added = (encoded[i] as string).length;
-        const last = groups.at(-1);
-        if (last && last.length < batchMax && characters + size <= batchCharactersMax && length + added <= batchLengthMax) {
-            last.push(i);
-            characters += size;
-            length += added;
-        } else {
-            groups.push([i]);
-            characters = size;
-            length = added;
-        }
-    }
+    const characters = bodies.map((body) => String(body['text'] ?? body['pages']).length);
+    const groups = [...batches(bodies.keys(), batchMax, jsonLimit(encoded), [(i) => characters[i] as number, batchCharactersMax])];
     return groups.map((positions) => ({positions, content: contentOf(positions.map((i) => encoded[i]).join())}));
 }

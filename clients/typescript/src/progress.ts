@@ -1,6 +1,6 @@
 /* Notes how far a call of several requests has come, so that it can go on after an error. */
 
-import {refusal, setEffect, VectordError} from './errors.js';
+import {Conflict, refusal, setEffect, VectordError} from './errors.js';
 import type {SendOptions} from './transport.js';
 
 export interface StopOptions {
@@ -22,6 +22,8 @@ export class Progress<Result> {
     constructor(
         readonly items: unknown[],
         private readonly idempotencyKey?: string,
+        /** If it is false, the call cannot go on once an item may be stored. */
+        private readonly repeatable = true,
     ) {}
 
     /** Returns the results of all items, which must be stored. */
@@ -42,6 +44,15 @@ export class Progress<Result> {
     /** Notes that items may be stored. */
     doubt(positions: readonly number[]): void {
         for (const i of positions) this.doubted.add(i);
+    }
+
+    /** Reports whether a failed attempt may have stored any of the items. */
+    wasDoubted(positions: readonly number[]): boolean {
+        return positions.some((i) => this.doubted.has(i));
+    }
+
+    private wouldRepeat(): boolean {
+        return !this.repeatable && this.missing(this.doubted).length > 0;
     }
 
     /**
@@ -78,6 +89,8 @@ export class Progress<Result> {
     async run<T>(goOn: (signal: AbortSignal | undefined) => Promise<T>, {signal}: StopOptions = {}): Promise<T> {
         this.signal = signal;
         try {
+            // The resume() of an earlier error still leads here.
+            if (this.wouldRepeat()) throw new Conflict('the call may have taken effect, and a repetition could take effect again');
             return await goOn(signal);
         } catch (thrown) {
             const error = signal?.aborted && thrown === signal.reason ? ownError(thrown) : thrown;
@@ -95,7 +108,7 @@ export class Progress<Result> {
         Object.assign(error as object, {stored, idempotencyKey: this.idempotencyKey});
 
         // These are not enumerable, so that a log of the error does not show the items.
-        for (const [name, value] of Object.entries({unknown, notStored, resume: this.keyIsTaken ? undefined : resume})) {
+        for (const [name, value] of Object.entries({unknown, notStored, resume: this.keyIsTaken || this.wouldRepeat() ? undefined : resume})) {
             Object.defineProperty(error, name, {value, configurable: true});
         }
         return error;
@@ -108,22 +121,25 @@ function ownError(reason: unknown): Error {
     return Object.assign(new Error(message, {cause: reason}), {name});
 }
 
-/** Limits the JSON of the items in one request, unless there is only one. That is up to 24 MiB. */
-export const batchLengthMax = 8 << 20;
+/** The size of the item at a position, and the largest sum of these sizes in one request. */
+type Limit = readonly [sizeOf: (position: number) => number, max: number];
 
-/** Divides positions into batches of a size. With the JSON of all items, also by its length. */
-export function* slices(positions: readonly number[], size: number, bodies: readonly string[] = []): Generator<number[], void, undefined> {
+/** Limits the JSON of the items in one request. That is up to 24 MiB. */
+export const jsonLimit = (bodies: readonly string[]): Limit => [(i) => bodies[i]?.length ?? 0, 8 << 20];
+
+/** Divides the items at some positions into requests. An item beyond a limit gets its own. */
+export function* batches(positions: Iterable<number>, countMax: number, ...limits: Limit[]): Generator<number[], void, undefined> {
     let batch: number[] = [];
-    let length = 0;
+    let sums: number[] = [];
     for (const i of positions) {
-        const added = bodies[i]?.length ?? 0;
-        if (batch.length > 0 && (batch.length === size || length + added > batchLengthMax)) {
+        sums = limits.map(([sizeOf], at) => (sums[at] ?? 0) + sizeOf(i));
+        const isLarge = limits.some(([, max], at) => (sums[at] as number) > max);
+        if (batch.length > 0 && (batch.length === countMax || isLarge)) {
             yield batch;
             batch = [];
-            length = 0;
+            sums = limits.map(([sizeOf]) => sizeOf(i));
         }
         batch.push(i);
-        length += added;
     }
     if (batch.length > 0) yield batch;
 }

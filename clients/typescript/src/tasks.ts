@@ -3,7 +3,7 @@ import {invalid, refusal, TaskCancelled, TaskFailed, Unavailable, type VectordEr
 import {readOutput, type StreamEvent, type StreamOptions} from './events.js';
 import {stringify} from './json.js';
 import {batchMax} from './limits.js';
-import {Progress, slices, type StopOptions} from './progress.js';
+import {batches, jsonLimit, Progress, type StopOptions} from './progress.js';
 import type {Decision, Logs, Step, Task, TaskError, TaskStatus, WireTask} from './schema.js';
 import {backoff, encodeBody, newKey, pathOf, type Transport} from './transport.js';
 import type {AnyTasks, IdOf, PayloadAnd, PayloadOf, ResultOf, TaskId, TypeName} from './types.js';
@@ -193,8 +193,8 @@ export class Tasks<T = AnyTasks> {
 
         const progress = new Progress<string>(items, key);
         const submitMissing = async (signal: AbortSignal | undefined) => {
-            const batches = related ? slices(progress.missing(), items.length) : slices(progress.missing(), batchMax, bodies);
-            for (const batch of batches) await this.submitBatch(path, bodies, batch, progress, signal);
+            const requests = related ? batches(progress.missing(), items.length) : batches(progress.missing(), batchMax, jsonLimit(bodies));
+            for (const batch of requests) await this.submitBatch(path, bodies, batch, progress, signal);
             return progress.results();
         };
         return progress.run(submitMissing, {signal});
@@ -339,7 +339,9 @@ export class Tasks<T = AnyTasks> {
     ): Promise<number> {
         const select = {...checked(selection)};
         const fields = {action, withRun, ...taskBody(update)};
-        const progress = new Progress<number>([select]); // the items are the selections of the requests so far
+        // A task may have failed again, or begun another wait, and the server cannot tell a repetition.
+        const repeatable = action !== 'redrive' && !update.runAt;
+        const progress = new Progress<number>([select], undefined, repeatable); // the selections of the requests so far
         return progress.run(async () => {
             for (let pages = progress.missing(); pages.length > 0; pages = progress.missing()) {
                 const options = {body: {select: progress.items.at(-1), ...fields}, repeatable: false, ...progress.sending(pages)};

@@ -183,7 +183,7 @@ test('cut documents go on', needsModel, async (t) => {
 
     const stored = await f((documents) => documents.addMany(names.map((name) => ({name, text: 'Tea.'})), {wait: false}));
     assert.deepEqual(stored.map(({name}) => name), names);
-    assert.equal(await f((documents) => documents.delete(names)), 1000);
+    assert.equal(await f((documents) => documents.delete(names)), undefined);
     assert.deepEqual(await Array.fromAsync(client.documents('papers').list()), []);
 });
 
@@ -226,4 +226,27 @@ test('a change goes on', async () => {
     const error = await errorOf(client.tasks.change('cancel', {queue: 'q'}));
     assert.deepEqual([error.effect, [...error.stored], await error.resume()], ['unknown', [[0, 5]], 7]);
     assert.deepEqual(JSON.parse(bodies[2]).select, {queue: 'q', after: 't'});
+});
+
+test('a change that may repeat an effect does not resume', async () => {
+    async function f(action, fields) {
+        const {client, bodies} = scripted(refusal(507, 'none'), breaks('ECONNRESET'), result({changed: 1}));
+        const first = await errorOf(client.tasks.change(action, {queue: 'q'}, fields));
+        const second = await errorOf(first.resume());
+        assert.deepEqual([counts(second), second.resume], [[0, 1, 0], undefined]);
+        assert.deepEqual([(await errorOf(first.resume())).effect, bodies.length], ['unknown', 2]);
+    }
+    await f('redrive');
+    await f('update', {runAt: new Date()});
+});
+
+test('a delete of documents returns no wrong number', async () => {
+    async function f(first, deleted, want) {
+        const {client} = scripted(first, result({deleted}));
+        assert.equal(await client.documents('c').delete(['a', 'b', 'a']), want);
+    }
+    await f(refusal(503, 'none'), 0, 0);
+    await f(breaks('ECONNRESET'), 0, undefined);
+    await f(breaks('ECONNRESET'), 1, undefined);
+    await f(breaks('ECONNRESET'), 2, 2);
 });

@@ -12,6 +12,7 @@ from typing import Any, Literal, TypedDict, cast
 import msgspec
 
 from ._json import BATCH_BYTES_MAX, Seconds, frozen, time_text, whole_seconds
+from ._progress import batches
 from .models import Memory, MemoryKind
 
 BATCH_MAX = 1000  # memories or documents in one request
@@ -134,22 +135,15 @@ def _plain(value: Any, depth: int) -> Any:
     return None
 
 
-def batches(bodies: Sequence[Mapping[str, Any]]) -> Iterator[tuple[range, list[msgspec.Raw]]]:
+def encoded_batches(bodies: Sequence[Mapping[str, Any]]) -> Iterator[tuple[range, list[msgspec.Raw]]]:
     """Divides new memories or documents into requests that the server accepts, and embeds within
     seconds. Yields their positions and their JSON. Idempotency keys rely on equal bodies getting
     equal batches."""
     encoded = [frozen(body) for body in bodies]
-    start, characters, size = 0, 0, 0
-    for i, body in enumerate(bodies):
-        length = len(body.get("text") or "") + sum(map(len, body.get("pages") or ()))
-        is_large = characters + length > BATCH_CHARACTERS_MAX or size + len(encoded[i]) > BATCH_BYTES_MAX
-        if i > start and (i - start == BATCH_MAX or is_large):
-            yield range(start, i), encoded[start:i]
-            start, characters, size = i, 0, 0
-        characters += length
-        size += len(encoded[i])
-    if bodies:
-        yield range(start, len(bodies)), encoded[start:]
+    characters = [len(body.get("text") or "") + sum(map(len, body.get("pages") or ())) for body in bodies]
+    limits = (characters, BATCH_CHARACTERS_MAX), ([len(one) for one in encoded], BATCH_BYTES_MAX)
+    for batch in batches(range(len(bodies)), BATCH_MAX, *limits):
+        yield range(batch[0], batch[-1] + 1), [encoded[i] for i in batch]
 
 
 class Record(msgspec.Struct):

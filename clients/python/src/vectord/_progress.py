@@ -3,20 +3,40 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from ._effects import Call, Resume
-from .errors import VectordError
+from .errors import Conflict, VectordError
 
 R = TypeVar("R")
+
+Limit = tuple[Sequence[int], int]
+"""The size of each item of a call, and the largest sum of these sizes in one request."""
+
+
+def batches(positions: Iterable[int], count_max: int, *limits: Limit) -> Iterator[list[int]]:
+    """Divides the items at some positions into requests. An item beyond a limit gets its own."""
+    batch: list[int] = []
+    sums = [0] * len(limits)
+    for i in positions:
+        sums = [total + sizes[i] for total, (sizes, _) in zip(sums, limits, strict=True)]
+        is_large = any(total > most for total, (_, most) in zip(sums, limits, strict=True))
+        if batch and (len(batch) == count_max or is_large):
+            yield batch
+            batch, sums = [], [sizes[i] for sizes, _ in limits]
+        batch.append(i)
+    if batch:
+        yield batch
 
 
 class Progress(Generic[R]):
     """The state of each item of a call, by its position. The call and all its resumptions share it."""
 
-    def __init__(self, items: Iterable[object], idempotency_key: str | None = None) -> None:
+    def __init__(self, items: Iterable[object], idempotency_key: str | None = None, *, repeatable: bool = True) -> None:
+        """Without `repeatable`, the call cannot go on once an item may be stored."""
         self.items = list(items)
+        self._repeatable = repeatable
         self.idempotency_key = idempotency_key
         self.stored: dict[int, R] = {}
         self._doubted: set[int] = set()  # an item stays unknown until it is stored, whatever refuses it later
@@ -37,6 +57,13 @@ class Progress(Generic[R]):
     def doubt(self, positions: Iterable[int]) -> None:
         """Notes that items may be stored."""
         self._doubted.update(positions)
+
+    def was_doubted(self, positions: Iterable[int]) -> bool:
+        """Reports whether a failed attempt may have stored any of the items."""
+        return not self._doubted.isdisjoint(positions)
+
+    def _would_repeat(self) -> bool:
+        return not self._repeatable and bool(self.missing(self._doubted))
 
     def lose_key(self) -> None:
         """Notes that another call has used the key. That call may have stored any missing item,
@@ -76,6 +103,8 @@ class Progress(Generic[R]):
         `resume`."""
         with Call() as call:
             try:
+                if self._would_repeat():  # the resume() of an earlier error
+                    raise Conflict("the call may have taken effect, and a repetition could take effect again")
                 yield
             except BaseException as error:
                 self._describe(error, go_on)
@@ -93,13 +122,15 @@ class Progress(Generic[R]):
             unknown=unknown,
             not_stored=not_stored,
             idempotency_key=self.idempotency_key,
-            resume=None if self._key_is_taken else Resume(go_on),
+            resume=None if self._key_is_taken or self._would_repeat() else Resume(go_on),
         )
 
         if len(self.items) > 1:
             advice = "The error's resume() goes on from there."
             if self._key_is_taken:
                 advice = "Another call has used the key, so check what it has stored."
+            elif self._would_repeat():
+                advice = "A repetition could take effect again, so check what has changed."
             error.add_note(
                 f"Of {len(self.items):,} items, {len(self.stored):,} are stored, {len(unknown):,} may be, "
                 f"and {len(not_stored):,} are not. {advice}"

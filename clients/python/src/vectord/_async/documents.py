@@ -14,8 +14,8 @@ from .. import _json, _requests, models
 from .._documents import DocumentOptions, NewDocument, async_read_file
 from .._effects import shows_effects
 from .._json import time_text
-from .._memories import BATCH_MAX, batches
-from .._progress import Progress
+from .._memories import BATCH_MAX, encoded_batches
+from .._progress import Progress, batches
 from .memories import BUILT_IN_MODEL_SIZE, create_collection
 from .transport import AsyncTransport
 
@@ -87,7 +87,7 @@ class AsyncDocuments:
     async def _add(self, documents: Iterable[NewDocument], wait: bool, finish: Callable[[Stored], T]) -> T:
         items = [dict(document) for document in documents]
         bodies = [_document_body(document) for document in items]
-        requests = {batch: _json.frozen({"documents": some}) for batch, some in batches(bodies)}
+        requests = {batch: _json.frozen({"documents": some}) for batch, some in encoded_batches(bodies)}
         query = {"wait": "true" if wait else "false"}
         seconds = VECTORS_WAIT_SECONDS if wait else 0
         progress = Progress[models.StoredDocument](items)
@@ -177,25 +177,28 @@ class AsyncDocuments:
                 return
             body["after"] = page.next_after
 
-    async def delete(self, *names: str) -> int:
-        """Deletes documents with their passages, and returns how many of them existed.
+    async def delete(self, *names: str) -> int | None:
+        """Deletes documents with their passages, and returns how many of them existed. It returns
+        None if they are gone, but a response with their number was lost.
 
         An error has the names that are gone in `stored`, and its `resume()` deletes the others.
         """
         progress = Progress[str](names)
-        counts: list[int] = []
+        deleted: int | None = 0
 
-        async def go_on() -> int:
+        async def go_on() -> int | None:
+            nonlocal deleted
             with progress.reported(go_on):
-                missing = progress.missing(range(len(names)))
-                for start in range(0, len(missing), BATCH_MAX):
-                    batch = missing[start : start + BATCH_MAX]
+                for batch in batches(progress.missing(range(len(names))), BATCH_MAX):
+                    some = [names[i] for i in batch]
                     with progress.sending_batch(batch):
-                        some = [names[i] for i in batch]
                         answer = await self._transport.call("POST", self._path + "/delete", _Deleted, {"names": some})
-                        counts.append(answer.deleted)
                         progress.store(batch, some)
-            return sum(counts)
+
+                    # A lost attempt may have deleted any document that the last one did not find.
+                    is_exact = answer.deleted == len(set(some)) or not progress.was_doubted(batch)
+                    deleted = deleted + answer.deleted if is_exact and deleted is not None else None
+            return deleted
 
         return await go_on()
 

@@ -12,7 +12,7 @@ import msgspec
 from .. import _json, _requests, _scope, errors, models
 from .._effects import shows_effects
 from .._options import NewTask, TaskOptions, TaskSelection, selection_body, task_body
-from .._progress import Progress
+from .._progress import Progress, batches
 from . import events
 from .transport import AsyncTransport
 
@@ -131,11 +131,12 @@ class AsyncTasks:
             related = related or "ref" in body or "queue" in body
             progress.items.append(keyed)
             bodies.append(_json.frozen(body))
+        limit = [len(body) for body in bodies], _json.BATCH_BYTES_MAX
 
         async def go_on() -> Ids:
             with progress.reported(go_on):
                 missing = progress.missing(range(len(bodies)))
-                for batch in [missing] if related and missing else _batches(bodies, missing):
+                for batch in batches(missing, len(missing)) if related else batches(missing, BATCH_MAX, limit):
                     await self._submit_batch(path, bodies, batch, progress)
             return progress.results()
 
@@ -283,7 +284,9 @@ class AsyncTasks:
         times = {"run_at": run_at, "deadline": deadline, "timeout": timeout}
         fields = {"priority": priority, "max_attempts": max_attempts, "payload": payload, "metadata": metadata}
         body = {"action": action, "with_run": with_run, **task_body({**times, **fields})}
-        progress = Progress[int]([dict(select)])  # the items are the selections of the requests so far
+        # A task may have failed again, or begun another wait, and the server cannot tell a repetition.
+        repeatable = action != "redrive" and run_at is None
+        progress = Progress[int]([dict(select)], repeatable=repeatable)  # the selections of the requests so far
 
         async def go_on() -> int:
             with progress.reported(go_on):
@@ -373,19 +376,6 @@ class AsyncTasks:
 
 
 _running = object()
-
-
-def _batches(bodies: Sequence[msgspec.Raw], positions: Iterable[int]) -> list[list[int]]:
-    """Divides the tasks at some positions into requests, by their number and their size."""
-    batches: list[list[int]] = []
-    size = 0
-    for i in positions:
-        if not batches or len(batches[-1]) == BATCH_MAX or size + len(bodies[i]) > _json.BATCH_BYTES_MAX:
-            batches.append([])
-            size = 0
-        batches[-1].append(i)
-        size += len(bodies[i])
-    return batches
 
 
 def _note_answers(

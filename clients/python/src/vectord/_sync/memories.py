@@ -21,7 +21,7 @@ from .._memories import (
     Owner,
     Record,
     Selection,
-    batches,
+    encoded_batches,
     history_of,
     local_zone,
     memory_body,
@@ -121,7 +121,7 @@ class Memories:
         items = [dict(memory) for memory in memories]
         bodies = [memory_body(memory) for memory in items]
         action = {} if dedup is None else {"dedup": {"action": dedup}}
-        requests = {batch: {"memories": some, **action} for batch, some in batches(bodies)}
+        requests = {batch: {"memories": some, **action} for batch, some in encoded_batches(bodies)}
         return self._write(Progress(items, key or _requests.new_key()), requests, finish)
 
     def correct(self, memory_id: int | str, text: str, **options: Unpack[MemoryOptions]) -> models.StoredMemory:
