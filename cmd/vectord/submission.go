@@ -2,18 +2,26 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/client"
 	"github.com/vectord/vectord/internal/terminal"
 )
 
-// payloadBytesMax limits a line of the standard input.
-const payloadBytesMax = 2 << 20
+const (
+	payloadBytesMax = 2 << 20  // of a line of the standard input
+	batchBytesMax   = 64 << 20 // of the payloads in memory; the client divides them into requests
+)
 
 // submission is one run of tasks submit. It counts the tasks, so that an error can say how far it
 // has come.
@@ -22,30 +30,53 @@ type submission struct {
 	server *client.Client
 	queue  string
 	wait   bool
-	key    string // the task of a line gets it with the line's position
+	key    string // see keyOf
 
 	sent, stored, unknown int
+	firstLine             int  // of the batch
+	skipped               bool // the input has had a blank line
 	unread                bool // the input may have lines that were not sent
 	flawed                bool // the same input would fail again
 }
 
-// submitLines submits a task for each line of the standard input, in batches.
+// keyOf returns the idempotency key of the task at a position. A single task has the same key as an
+// argument and as a line.
+func (s *submission) keyOf(position int) string {
+	if position == 0 {
+		return s.key
+	}
+	return fmt.Sprintf("%s/%d", s.key, position)
+}
+
+// submitLines submits a task for each line of the standard input that is not blank, in batches.
 func (s *submission) submitLines(task api.NewTask) error {
 	s.unread = true
-	lines := bufio.NewScanner(s.Stdin)
+	lines := bufio.NewScanner(transform.NewReader(s.Stdin, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, payloadBytesMax)
+
 	var tasks []api.NewTask
-	for i := 0; lines.Scan(); i++ {
-		if !json.Valid(lines.Bytes()) {
-			s.flawed = true
-			return fmt.Errorf("line %d of the standard input is not JSON: %.80q", i+1, lines.Text())
+	size := 0
+	for number := 1; lines.Scan(); number++ {
+		line := bytes.TrimSpace(lines.Bytes())
+		if len(line) == 0 {
+			s.skipped = true
+			continue
 		}
-		task.Payload, task.IdempotencyKey = json.RawMessage(lines.Text()), fmt.Sprintf("%s/%d", s.key, i)
-		if tasks = append(tasks, task); len(tasks) == api.MaxTaskBatch {
+		if !json.Valid(line) {
+			s.flawed = true
+			return fmt.Errorf("line %d of the standard input is not JSON: %.80q", number, line)
+		}
+
+		if len(tasks) == 0 {
+			s.firstLine = number
+		}
+		task.Payload, task.IdempotencyKey = bytes.Clone(line), s.keyOf(s.sent+len(tasks))
+		tasks, size = append(tasks, task), size+len(line)
+		if len(tasks) == api.MaxTaskBatch || size >= batchBytesMax {
 			if err := s.submit(tasks); err != nil {
 				return err
 			}
-			tasks = nil
+			tasks, size = nil, 0
 		}
 	}
 	if err := lines.Err(); err != nil {
@@ -66,26 +97,18 @@ func (s *submission) submit(tasks []api.NewTask) error {
 	s.sent += len(tasks)
 	submitted, err := s.server.Tasks().Submit(s.Ctx, s.queue, tasks)
 	if err != nil {
-		s.noteFailed(len(tasks), err)
-		s.flawed = api.KindOf(err) == api.KindInvalid || api.KindOf(err) == api.KindTooLarge
-		if first > 1 && (s.flawed || client.StatusOf(err) != 0) {
-			return fmt.Errorf("%w (in this message, tasks[0] is line %d)", err, first)
-		}
-		return err
+		return s.failed(err, first > 1 || s.skipped)
 	}
 
 	var ids []api.TaskID
 	for i := range submitted {
-		if err := submitted[i].Err; err != nil {
-			s.noteFailed(1, err)
-			continue
-		}
-		ids = append(ids, submitted[i].TaskID)
-		if !s.wait {
-			fmt.Fprintln(s.Stdout, submitted[i].TaskID)
+		if err := submitted[i].Err; err == nil {
+			ids = append(ids, submitted[i].TaskID)
+			s.noteStored(submitted[i].TaskID)
+		} else if api.EffectOf(err) == api.EffectUnknown {
+			s.unknown++
 		}
 	}
-	s.stored += len(ids)
 
 	refused := refusalsIn(submitted, first)
 	if !s.wait || len(ids) == 0 {
@@ -97,6 +120,30 @@ func (s *submission) submit(tasks []api.NewTask) error {
 		refused = fmt.Errorf("the submission has failed for %d of %d tasks", len(tasks)-len(ids), s.sent)
 	}
 	return errors.Join(refused, printResults(s.Ctx, s.Stdout, s.server, ids))
+}
+
+func (s *submission) noteStored(id api.TaskID) {
+	s.stored++
+	if !s.wait {
+		fmt.Fprintln(s.Stdout, id)
+	}
+}
+
+// failed notes how far a batch has come, and returns its error. isShifted says that the positions
+// in the batch differ from those of the lines.
+func (s *submission) failed(err error, isShifted bool) error {
+	if partial, ok := errors.AsType[*client.Partial[api.Submitted]](err); ok {
+		for _, i := range slices.Sorted(maps.Keys(partial.Stored)) {
+			s.noteStored(partial.Stored[i].TaskID)
+		}
+		s.unknown += len(partial.Unknown)
+	}
+
+	s.flawed = api.KindOf(err) == api.KindInvalid || api.KindOf(err) == api.KindTooLarge
+	if isShifted && (s.flawed || client.StatusOf(err) != 0) {
+		return fmt.Errorf("%w (the count begins at line %d, and skips blank lines)", err, s.firstLine)
+	}
+	return err
 }
 
 // refusalsIn returns one error for each run of tasks that were refused for the same reason, or nil.
@@ -128,12 +175,6 @@ func isSameReason(err, other error) bool {
 		return false
 	}
 	return api.CodeOf(err) != "" || reflect.DeepEqual(err, other)
-}
-
-func (s *submission) noteFailed(tasks int, err error) {
-	if api.EffectOf(err) == api.EffectUnknown {
-		s.unknown += tasks
-	}
 }
 
 // explain adds to an error how to go on, if running the command again as it is would repeat tasks.

@@ -1,11 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,7 +40,7 @@ func TestSubmissionGoesOn(t *testing.T) {
 
 	large := `"` + strings.Repeat("x", 1<<20) + "\"\n"
 	_, _, stderr = submit(lines+large, "--key", advice[1])
-	if !regexp.MustCompile(`(?s)tasks\[100\].*tasks\[0\] is line 1001.*correct the input`).MatchString(stderr) {
+	if !regexp.MustCompile(`(?s)tasks\[100\].*begins at line 1001.*correct the input`).MatchString(stderr) {
 		t.Errorf("got %q, want an error that leads to line 1101", stderr)
 	}
 
@@ -71,5 +77,53 @@ func TestSubmissionTellsRefusalsBeforeItWaits(test *testing.T) {
 	want := regexp.MustCompile(`^vectord: tasks 5 to 10: .*\nSubmitted: 4\. .*same input and --key 'my key'\nWaiting`)
 	if !errors.Is(ctx.Err(), context.Canceled) || !want.MatchString(stderr.String()) {
 		t.Errorf("got %q after %v, want one refusal and the key before the wait", stderr.String(), ctx.Err())
+	}
+}
+
+func TestSubmissionOfFiles(test *testing.T) {
+	t := newImportTest(test)
+	submit := func(payload, input, key string) (ids []string, stderr string) {
+		var out, errs strings.Builder
+		s := &session{Ctx: t.Context(), Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs}
+		run(s, []string{"tasks", "submit", "q", payload, "--key", key, "--url", t.url}, nil)
+		return strings.Fields(out.String()), errs.String()
+	}
+
+	clean, _ := submit("-", "0\n1\n", "k")
+	f := func(payload, input string, tasks int) {
+		t.Helper()
+		if got, stderr := submit(payload, input, "k"); len(got) != tasks || !slices.Equal(got, clean[:tasks]) {
+			t.Errorf("%s < %q: got %v and %q, want the first %d of %v", payload, input, got, stderr, tasks, clean)
+		}
+	}
+	f("-", "\n0\n \t\n1\n\n", 2)
+	f("-", "\ufeff0\r\n\r\n1", 2)
+	f("-", "\xff\xfe0\x00\r\x00\n\x001\x00", 2) // UTF-16
+	f("0", "", 1)
+
+	if _, stderr := submit("-", "0\n\n{oops\n", "k"); !strings.Contains(stderr, "line 3 ") {
+		t.Errorf("got %q, want an error that names line 3", stderr)
+	}
+}
+
+func TestSubmissionOfLargeTasks(t *testing.T) {
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if requests.Add(1) > 1 {
+			http.Error(w, "no", http.StatusForbidden)
+			return
+		}
+		results := slices.Repeat([]string{`{"task_id":"01a20edb-0459-718d-898d-8548cd753421"}`}, bytes.Count(body, []byte("payload")))
+		fmt.Fprintf(w, `{"result":{"tasks":[%s]}}`, strings.Join(results, ","))
+	}))
+	defer server.Close()
+
+	var out, errs strings.Builder
+	input := strings.Repeat(`"`+strings.Repeat("x", 900_000)+"\"\n", 11)
+	s := &session{Ctx: t.Context(), Stdin: strings.NewReader(input), Stdout: &out, Stderr: &errs}
+	run(s, []string{"tasks", "submit", "q", "-", "--url", server.URL}, nil)
+	if ids := len(strings.Fields(out.String())); ids != 9 || !strings.Contains(errs.String(), "Submitted: 9. Perhaps submitted: 0.") {
+		t.Errorf("got %d ids and %q, want the 9 tasks of the first request", ids, errs.String())
 	}
 }

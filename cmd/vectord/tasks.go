@@ -465,7 +465,7 @@ func (c *tasksSubmitCmd) Run(s *session, server *client.Client) error {
 	if task.Payload, err = parsePayload(c.Payload); err != nil {
 		return err
 	}
-	task.IdempotencyKey = sub.key
+	task.IdempotencyKey = sub.keyOf(0)
 	return sub.explain(sub.submit([]api.NewTask{task}))
 }
 
