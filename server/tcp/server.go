@@ -306,7 +306,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 }
 
 // reserve takes n bytes for a frame without waiting. The reading goroutine must not wait, because
-// it would hold up the heartbeats and pings behind the frame. A client takes that for a dead server.
+// it would hold up the heartbeats and pings behind the frame. Clients would drop the connection.
 func (f *frame) reserve(n int) error { return withPause(f.memory.TryTake(n)) }
 
 // await is like reserve, but waits for the bytes as a request over HTTP does.
