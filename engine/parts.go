@@ -29,6 +29,7 @@ func (w *runningWrite) sendGroup(ctx, waitCtx context.Context, g *group, sent se
 		return result, err
 	}
 
+	w.begun = true
 	var waiting []int // indexes of shards
 	for shardIndex, part := range parts {
 		if _, ok := sent[w.collection.IDAt(shardIndex)]; part != nil && !ok {
@@ -125,13 +126,16 @@ func (w *runningWrite) partsOf(ctx context.Context, g *group) ([]*Part, error) {
 	// In a ledger, another attempt may find points for a filter in a shard where this one has none.
 	allRecord := inLedger && w.key != "" && w.steps[g.first].byFilter
 
+	// The client of a distributed shard may send a part twice.
+	isUnused := w.request != nil && w.request.Temporary && !w.begun && !w.collection.Distributed
+
 	parts := make([]*Part, shards)
 	add := func(shardIndex int, items commands.Numbered, progress commands.Progress) {
 		part := common
 		part.Numbered = items
 		if w.request != nil {
 			part.Request = new(*w.request)
-			part.Request.Progress = progress
+			part.Request.Progress, part.Request.Unused = progress, isUnused
 		}
 		parts[shardIndex] = &part
 	}

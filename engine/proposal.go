@@ -139,6 +139,7 @@ func (p *proposal) command(items commands.Numbered, following []commands.Number)
 	}
 
 	request := *p.Request
+	p.Request.Unused = false
 	if len(following) > 0 {
 		request.Next, request.Final = following[0], false
 	}

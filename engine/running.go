@@ -45,6 +45,7 @@ type runningWrite struct {
 	checked commands.Number
 	// announced says that a later request with the same key will find a receipt.
 	announced bool
+	begun     bool // this attempt may have sent a part
 
 	index   uint64 // the highest of all parts so far
 	deleted int    // points so far

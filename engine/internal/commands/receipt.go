@@ -257,6 +257,9 @@ type Request struct {
 	Progress
 	// Temporary says that the server has chosen the key, so only this attempt needs the receipt.
 	Temporary bool
+	// Unused says that the shard has had no other command with the temporary key. It spares each
+	// replica the search for a receipt.
+	Unused bool
 	// Final says that nobody needs the receipt once the whole command is applied.
 	Final bool
 }
@@ -269,12 +272,29 @@ func (q *Request) Lifetime() time.Duration {
 	return RecordLifetime
 }
 
+// The kinds of keys in an encoded Request.
+const (
+	keyOfClient byte = iota
+	keyTemporary
+	keyUnused
+)
+
+func (q *Request) kindOfKey() byte {
+	switch {
+	case !q.Temporary:
+		return keyOfClient
+	case q.Unused:
+		return keyUnused
+	}
+	return keyTemporary
+}
+
 // appendRequest encodes a request with the numbers of its command's items.
 func appendRequest(dst []byte, q *Request, numbers []Number) []byte {
 	dst = append(dst, q.Key[:]...)
 	dst = binary.AppendFixed64(dst, q.Fingerprint)
 	dst = q.Progress.append(dst)
-	dst = appendFlag(appendFlag(dst, q.Temporary), q.Final)
+	dst = appendFlag(append(dst, q.kindOfKey()), q.Final)
 
 	dst = binary.AppendUvarint(dst, len(numbers))
 	var previous Number
@@ -286,8 +306,10 @@ func appendRequest(dst []byte, q *Request, numbers []Number) []byte {
 }
 
 func readRequest(r *binary.Reader) (q *Request, numbers []Number) {
-	q = &Request{Key: r.Bytes16(), Fingerprint: r.Fixed64(), Progress: readProgress(r),
-		Temporary: r.Byte() != 0, Final: r.Byte() != 0}
+	q = &Request{Key: r.Bytes16(), Fingerprint: r.Fixed64(), Progress: readProgress(r)}
+	kind := r.Byte()
+	q.Temporary, q.Unused = kind != keyOfClient, kind == keyUnused
+	q.Final = r.Byte() != 0
 
 	numbers = make([]Number, r.Count(1))
 	var previous Number
