@@ -42,6 +42,21 @@ func writesLikeSingleAttempt(t *testing.T, from, to uint64) {
 	}
 }
 
+// TestTakeoverRepeatsNoItem lets other shards take over when one of two has applied its part of an
+// operation. Few random histories have that.
+func TestTakeoverRepeatsNoItem(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(24) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 0))
+			h := &history{T: t, rng: rng, cluster: newCluster(t)}
+			h.createCollection(2, seed%3 > 0)
+			h.write = newModelledPoints(h, rng, 1)
+			h.run(1)
+		})
+	}
+}
+
 // modelledWrite is a write whose effects a test can judge.
 type modelledWrite interface {
 	send(ctx context.Context, co *Coordinator) error
@@ -74,19 +89,21 @@ func newHistory(t *testing.T, seed uint64, cut int) *history {
 	}
 	h.base = h.bench()
 	h.base.join(h.cluster)
-
-	config := api.DefaultCollectionConfig(1, api.Dot)
-	config.Params.ShardNumber, config.Params.Distributed = 1+rng.IntN(3), rng.IntN(2) == 0
-	h.base.must(h.base.engine.CreateCollection(t.Context(), "c", config))
-	t.Logf("%d shards, distributed %t, commands of %d bytes, version %d",
-		config.Params.ShardNumber, config.Params.Distributed, h.commandBytes, h.base.db.Version())
+	h.createCollection(1+rng.IntN(3), rng.IntN(2) == 0)
 
 	if seed%4 == 3 {
 		h.write = newModelledMemories(h, rng)
 	} else {
-		h.write = newModelledPoints(h, rng)
+		h.write = newModelledPoints(h, rng, 5)
 	}
 	return h
+}
+
+func (h *history) createCollection(shards int, distributed bool) {
+	config := api.DefaultCollectionConfig(1, api.Dot)
+	config.Params.ShardNumber, config.Params.Distributed = shards, distributed
+	h.base.must(h.base.engine.CreateCollection(h.Context(), "c", config))
+	h.Logf("%d shards, distributed %t, commands of %d bytes, version %d", shards, distributed, h.commandBytes, h.base.db.Version())
 }
 
 // run reports whether the first attempt has had the command at which it was to be cut.
@@ -199,7 +216,7 @@ type modelledPoints struct {
 // must.
 const modelledIDs, doomedFrom = 36, 28
 
-func newModelledPoints(h *history, rng *rand.Rand) *modelledPoints {
+func newModelledPoints(h *history, rng *rand.Rand, operationsMax int) *modelledPoints {
 	m := &modelledPoints{history: h}
 	var exists [modelledIDs]bool
 	for id := range uint64(modelledIDs) {
@@ -210,7 +227,7 @@ func newModelledPoints(h *history, rng *rand.Rand) *modelledPoints {
 		}
 	}
 
-	for range 1 + rng.IntN(5) {
+	for range 1 + rng.IntN(operationsMax) {
 		m.addOperation(rng, &exists)
 	}
 	return m
