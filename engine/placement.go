@@ -358,3 +358,24 @@ func (a *Applier) followNames(col *catalog.Collection, shape *schema.Shape) (ref
 	}
 	return nil, nil
 }
+
+// MayChangePlacements reports whether a command in a replication group may create, delete, move or
+// replace a distributed shard or a team.
+func MayChangePlacements(group uint32, command []byte) bool {
+	kind, body, err := commands.Split(command)
+	if err != nil || group != catalog.MetaGroup {
+		return false
+	}
+
+	switch kind {
+	case commands.KindCreateCollection:
+		var c createCollection
+		return json.Unmarshal(body, &c) != nil || c.Nodes != nil || c.DistributesKeys
+	case commands.KindDeleteCollection, commands.KindReplaceCollections, commands.KindStepStaged,
+		commands.KindCreateShardKey, commands.KindDeleteShardKey, commands.KindPutTeam, commands.KindDeleteTeam,
+		commands.KindPlaceShard, commands.KindRecoverGroup, commands.KindSpread, commands.KindReshard,
+		commands.KindStepReshard:
+		return true
+	}
+	return false
+}

@@ -209,6 +209,24 @@ func TestRollbackOfCluster(t *testing.T) {
 		awaitNextVersion(t, nodes)
 		rollBackAll(t, nodes, `collection "c" was being moved`)
 	})
+	f("a node crashes before its store has a new team", func(t *testing.T, nodes []*clusterNode) {
+		upgrade(t, nodes[:2]...)
+		testutil.Must(t, nodes[0].get().Engine().CreateTeam(t.Context(), "red", 3))
+		awaitHealthy(t, nodes[0])
+		nodes[2].kill()
+		upgrade(t, nodes[2])
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, "stopped before it had applied")
+	})
+	f("a node keeps no checkpoint", func(t *testing.T, nodes []*clusterNode) {
+		upgrade(t, nodes[:2]...)
+		nodes[2].shut()
+		nodes[2].cluster.UpgradeWait = nodes[0].cluster.UpgradeWait
+		nodes[2].configure = func(c *Config) { c.newestVersion, c.SkipCheckpoint = nextVersion, true }
+		nodes[2].start()
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes[:2], "kept no checkpoint")
+	})
 	f("the cluster has not migrated", func(t *testing.T, nodes []*clusterNode) {
 		upgrade(t, nodes[0])
 		rollBackAll(t, nodes[:1], "has not migrated")

@@ -16,9 +16,9 @@ type rollbackCmd struct {
 func (rollbackCmd) Help() string {
 	return `Before a new version migrates its data, it keeps a checkpoint of them for a week. This command goes back to it, so that
 the previous version opens the directory again. All writes since the upgrade are lost, and data that were deleted since come
-back. In a cluster, stop all servers, run it for each of them, and start them all at once. The cluster continues with the
-newest of their checkpoints. All servers refuse if a distributed collection or a team was created, deleted, moved or resharded
-between the first server's upgrade and the last. If the command is interrupted, run it again.
+back. In a cluster, stop all servers, and run it for each of them without --accept-loss. If none refuses, run it for each with
+that flag, and start them all at once. The cluster continues with the newest of their checkpoints. All servers refuse if shards,
+teams or nodes have changed between the first server's upgrade and the last. If the command is interrupted, run it again.
 
     vectord rollback --data-dir /var/lib/vectord --accept-loss`
 }

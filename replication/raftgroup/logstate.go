@@ -109,6 +109,43 @@ func MembersOf(o Options) ([]Member, error) {
 	return loggedMembers(o.Logs, last, newest, 0)
 }
 
+// MayApply reports whether a group that is not open may still apply a command that is wanted.
+// applied is the index of the last logentry.Entry in its state. It changes nothing.
+func MayApply(o Options, applied uint64, wanted func(group uint32, command []byte) bool) (bool, error) {
+	o = o.withDefaults()
+	newest, _, err := (&snapshotStore{fs: o.FS, root: o.SnapshotDir}).newest()
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	if newest.Applied > applied { // a snapshot may have the effect of any command
+		return true, nil
+	}
+	last, err := o.Logs.LastIndex()
+	if err != nil {
+		return false, err
+	}
+
+	for at := max(applied>>operationBits, newest.Index+1); at <= last; at++ {
+		var l raft.Log
+		if err := o.Logs.GetLog(at, &l); err != nil {
+			return false, fmt.Errorf("entry %d of the log: %w", at, err)
+		}
+		if l.Type != raft.LogCommand {
+			continue
+		}
+		e, err := decodeEntry(l.Data)
+		if err != nil {
+			return false, fmt.Errorf("entry %d of the log: %w", at, err)
+		}
+		for i, op := range e.ops {
+			if at<<operationBits|uint64(i) > applied && wanted(op.group, op.command) {
+				return true, nil
+			}
+		}
+	}
+	return false, nil
+}
+
 // loggedMembers returns the members that a snapshot and the entries after it name, without the last
 // few changes.
 func loggedMembers(logs LogStore, last uint64, newest snapshotMeta, skippedChanges int) (members []Member, err error) {

@@ -31,7 +31,9 @@ type Layout struct {
 	// Placements has a hash for each distributed collection and each team, by a name for people. It
 	// is nil until the node has described its checkpoint.
 	Placements map[string]string `json:"placements"`
-	// Transfer names data that were on their way when the checkpoint was made; empty: none.
+	// Members has the ids of the cluster's nodes. Each of them needs a checkpoint too.
+	Members []string `json:"members,omitempty"`
+	// Transfer names a change that had not ended when the checkpoint was made; empty: none.
 	Transfer string `json:"transfer,omitempty"`
 	// Verdict is nil until the leader has compared the checkpoints of all members.
 	Verdict *Verdict `json:"verdict,omitempty"`
@@ -70,7 +72,7 @@ func (l *Layout) CheckRollback(dir string) error {
 
 // describeCheckpoint records the Layout of a new checkpoint. No group may be open yet, so that the
 // data still equal the checkpoint.
-func (m *Member) describeCheckpoint(db *engine.DB) error {
+func (m *Member) describeCheckpoint(db *engine.DB, o raftgroup.Options, applied uint64) error {
 	collections, _, err := db.DistributedCollections()
 	if err != nil {
 		return err
@@ -82,6 +84,8 @@ func (m *Member) describeCheckpoint(db *engine.DB) error {
 		}
 
 		l.Placements = map[string]string{}
+		m.describeLog(l, o, applied)
+
 		add := func(name string, shards ...api.ShardPlacement) {
 			hash := sha256.New()
 			for _, p := range shards {
@@ -103,6 +107,23 @@ func (m *Member) describeCheckpoint(db *engine.DB) error {
 			add(fmt.Sprintf("team %q", t.Name), t.ShardPlacement)
 		}
 	})
+}
+
+// describeLog adds to a Layout what only the cluster's log has. After a crash, that log is ahead of
+// the catalog, and a rollback would apply the rest.
+func (m *Member) describeLog(l *Layout, o raftgroup.Options, applied uint64) {
+	members, errMembers := raftgroup.MembersOf(o)
+	for _, member := range members {
+		l.Members = append(l.Members, member.ID)
+	}
+
+	isAhead, err := raftgroup.MayApply(o, applied, engine.MayChangePlacements)
+	switch {
+	case err != nil || errMembers != nil: // opening the group repairs or reports it
+		l.Transfer = fmt.Sprintf("node %d had a damaged log", m.id)
+	case isAhead:
+		l.Transfer = fmt.Sprintf("node %d stopped before it had applied a change of collections or teams", m.id)
+	}
 }
 
 // isReceiving reports whether a shard that is not open has moved to this node, and its log lacks
@@ -148,10 +169,16 @@ func (m *Member) judgeCheckpoints(ctx context.Context) error {
 	return err
 }
 
-// conflictOf returns the Verdict.Conflict of some layouts.
-func conflictOf(layouts []Layout) string {
+// conflictOf returns the Verdict.Conflict of the layouts of some nodes.
+func conflictOf(layouts map[string]Layout) string {
 	var conflict string
-	for _, l := range layouts {
+	for _, node := range slices.Sorted(maps.Keys(layouts)) {
+		l := layouts[node]
+		for _, member := range l.Members {
+			if _, ok := layouts[member]; !ok {
+				return "node " + member + " was removed or kept no checkpoint"
+			}
+		}
 		for _, other := range layouts {
 			for _, name := range slices.Sorted(maps.Keys(l.Placements)) {
 				if l.Placements[name] != other.Placements[name] {
@@ -164,8 +191,8 @@ func conflictOf(layouts []Layout) string {
 	return conflict
 }
 
-// callAboutCheckpoints calls all members, and returns the layouts of those with a checkpoint.
-func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) (layouts []Layout, err error) {
+// callAboutCheckpoints calls all members, and returns the layouts of their checkpoints by their ids.
+func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) (map[string]Layout, error) {
 	members, err := m.group.Members()
 	if err != nil {
 		return nil, err
@@ -175,6 +202,7 @@ func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) 
 		return nil, err
 	}
 
+	layouts := map[string]Layout{}
 	for _, peer := range members {
 		var l Layout
 		response, err := m.callAboutCheckpoint(ctx, peer, body)
@@ -185,7 +213,7 @@ func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) 
 			return nil, fmt.Errorf("compare the checkpoint of node %s: %w", peer.ID, err)
 		}
 		if l.Placements != nil {
-			layouts = append(layouts, l)
+			layouts[peer.ID] = l
 		}
 	}
 	return layouts, nil

@@ -24,14 +24,14 @@ const (
 // begin starts a cluster if the node is not a member of one yet and Config.Join is empty. With
 // Options.Recover, it makes the node the only member of its cluster.
 func (m *Member) begin(r *replica.Replica, o raftgroup.Options) error {
-	if err := m.describeCheckpoint(r.DB); err != nil {
-		return err
-	}
-
 	index, _, err := r.LastApplied()
 	if err != nil {
 		return err
 	}
+	if err := m.describeCheckpoint(r.DB, o, index); err != nil {
+		return err
+	}
+
 	known, err := raftgroup.Known(o)
 	switch {
 	case err != nil:
