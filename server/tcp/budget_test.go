@@ -146,3 +146,19 @@ func TestFramesWaitForMemory(t *testing.T) {
 	f(wire.FrameUpsert, &wire.Upsert{Collection: "c", Points: slices.Repeat([]wire.Point{{Vector: one}}, 2000)})
 	f(wire.FrameSearch, &wire.Search{Collection: "c", Limit: 1, Vector: one})
 }
+
+// TestCompressedFrameTakesNoTurn sends a frame whose body has room only while it is compressed.
+func TestCompressedFrameTakesNoTurn(t *testing.T) {
+	const budget, free = 1 << 20, 10_000
+	memory := quota.NewMemory(budget)
+	withinOf(t, oracle.New(), tcpserver.Options{Memory: memory}, func(t *testing.T, p *pipes, _ *fake, _ *tcpserver.Server) {
+		r := p.connect(t)
+		defer r.Close()
+		synctest.Wait()
+		memory.Overdraw(quota.Owner, budget-free)
+
+		text := wire.Raw(`"` + strings.Repeat("x", 20*free) + `"`)
+		r.send(wire.FrameSubmitBatch, wire.FlagS2, 2, &wire.Submit{Queue: "q", Tasks: []wire.NewTask{{Payload: text}}})
+		r.refusal(2, 429)
+	})
+}

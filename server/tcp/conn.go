@@ -434,6 +434,9 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 	if n > maxBytes {
 		return errBeforeHello(n, maxBytes)
 	}
+
+	// A frame that holds bytes could get the turn to overdraw, and queue behind one that waits for it.
+	f.memory.Return(f.BodyBytes)
 	if err := f.reserve(n); err != nil {
 		return err
 	}
