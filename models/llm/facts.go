@@ -93,10 +93,10 @@ func (r *chatRequest) adapt(param string, t *task) bool {
 	switch {
 	case mayBe("response_format") && string(r.Format) == string(t.format(true)):
 		r.Format = t.format(false)
-	case mayBe("response_format") && string(r.Format) != anyObjectFormat:
-		r.Format = json.RawMessage(anyObjectFormat)
 	case mayBe("temperature") && r.Temperature != nil:
 		r.Temperature = nil
+	case mayBe("response_format") && string(r.Format) != anyObjectFormat:
+		r.Format = json.RawMessage(anyObjectFormat)
 	case mayBe("max_tokens") && r.TokensMax != 0:
 		r.TokensMax, r.CompletionTokensMax = 0, r.TokensMax
 	default:
@@ -167,6 +167,7 @@ func (f *Finder) ask(ctx context.Context, t *task, messages []api.Message) ([]an
 // post sends a chat, and adapts the request until the endpoint accepts its options.
 func (f *Finder) post(ctx context.Context, t *task, messages []api.Message) ([]byte, error) {
 	request := chatRequest{Model: f.model, Temperature: new(0.0), Format: t.format(true), TokensMax: answerTokensMax, Messages: messages}
+	var unexplained error // the first refusal that names no option; later ones may be about a replacement
 	for {
 		body, err := json.Marshal(request)
 		if err != nil {
@@ -177,8 +178,12 @@ func (f *Finder) post(ctx context.Context, t *task, messages []api.Message) ([]b
 		if !ok {
 			return response, err
 		}
+
+		if refused.param == "" {
+			unexplained = cmp.Or(unexplained, err)
+		}
 		if !request.adapt(refused.param, t) {
-			return nil, err
+			return nil, cmp.Or(unexplained, err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package llm
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -147,8 +148,8 @@ func TestRefusedOptionsAreReplaced(t *testing.T) {
 	f(`"messages"`, 400, `{"error": {"message": "the word temperature is forbidden", "param": "messages"}}`, 1, false)
 
 	f(`"maxItems":50`, 400, "no", 2, true)
-	f(`"json_schema"`, 422, `{"error": {"message": "no", "param": null}}`, 3, true)
-	f(`"temperature":0`, 400, "no", 4, true)
+	f(`"json_schema"`, 422, `{"error": {"message": "no", "param": null}}`, 4, true)
+	f(`"temperature":0`, 400, "no", 3, true)
 	f(`"max_tokens":4096`, 400, "no", 5, true)
 	f(`"messages"`, 400, "no", 5, false)
 	f(`"messages"`, 413, "no", 1, false)
@@ -186,5 +187,13 @@ func TestTimeoutIsNamed(t *testing.T) {
 	})
 	if _, err := finder.Facts(t.Context(), &Excerpt{Zone: time.UTC}); err == nil || !strings.Contains(err.Error(), "timeout of 1ms") {
 		t.Errorf("got the error %v, want the timeout", err)
+	}
+}
+
+func TestFirstRefusalIsReported(t *testing.T) {
+	var requests atomic.Int32
+	_, err := ask(t, func(string) (int, string) { return 400, fmt.Sprint("refusal ", requests.Add(1)) })
+	if !strings.HasSuffix(fmt.Sprint(err), "refusal 1") {
+		t.Errorf("got %v, want the refusal of the unchanged request", err)
 	}
 }
