@@ -47,7 +47,11 @@ export async function streamed(model: Model, params: Params, show: Show): Promis
 
         return generated(model, params, show).catch((second: unknown) => {
             // A model with only one of the methods throws a plain error from the other.
-            if (second instanceof Error && second.constructor === Error && second !== error) second.cause ??= error;
+            const isPlain = (one: unknown): one is Error => one instanceof Error && one.constructor === Error;
+            if (!isPlain(second)) throw second;
+            if (!isPlain(error)) throw error;
+
+            if (second !== error) second.cause ??= error;
             throw second;
         });
     }

@@ -217,6 +217,12 @@ test('a later model call fails the task, and a rerun goes on from it', async (t)
     assert.deepEqual([await client.tasks.result(id), paid, chats.length], ['Paid.', 1, 4]);
 });
 
+test('a model that can only stream fails with its own refusal', async (t) => {
+    const refusal = new ai.APICallError({message: 'wrong key', url: '', requestBodyValues: {}, statusCode: 401});
+    const model = new MockLanguageModelV4({doStream: () => Promise.reject(refusal)});
+    assert.equal((await errorOf(await startText(t, {...loop, model}))).message, 'wrong key');
+});
+
 test('a long backoff frees the worker, and the SDK does not see it', async (t) => {
     const busy = tool(() => Promise.reject(new Retry('busy', {after: '1h'})));
     for (const reply of [calls('busy'), fails(429, {'retry-after': '3600'})]) {
