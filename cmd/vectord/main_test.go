@@ -76,6 +76,7 @@ func TestUsage(t *testing.T) {
 	f(exitUsage, "--collection needs a value\n", "search", "x", "-c")
 	f(exitUsage, `but got "(long flag)"`, "search", "x", "--limit", "(long flag)")
 	f(exitUsage, "unknown flag --a,b\n", "tasks", "list", "--a,b")
+	f(exitUsage, "unknown flag -é", "tasks", "list", "-é")
 	f(exitUsage, "unexpected argument --b", "tasks", "show", "--", "a", "--b")
 	f(exitUsage, "--data-dir needs a value\n", "mcp", "--data-dir")
 	f(exitError, "needs a scheme, as in http://127.0.0.1:6333", "tasks", "list", "--url", "127.0.0.1:6333")

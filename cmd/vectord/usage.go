@@ -78,7 +78,7 @@ func describeBadFlag(c *kong.Context) string {
 
 	given, _, _ := strings.Cut(rest[0], "=")
 	if !strings.HasPrefix(given, "--") {
-		given = rest[0][:2] // a value or more flags may follow
+		given = string([]rune(rest[0])[:2]) // a value or more flags may follow
 	}
 	flags := c.Flags()
 	if node := cmp.Or(c.Selected(), c.Model.Node); node.DefaultCmd != nil {
