@@ -541,6 +541,8 @@ export type Overview = {
         disk_free_bytes: number;
         /** 0: unknown. */
         disk_capacity_bytes: number;
+        /** When the node removes its checkpoint from before an upgrade, at the latest. Absent: it has none. */
+        checkpoint_until?: string;
     };
     cluster?: {
         nodes: number;
