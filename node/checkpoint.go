@@ -286,10 +286,10 @@ func (n *Node) expireCheckpoint(ctx context.Context) {
 }
 
 // Rollback returns a data directory to its checkpoint, so that the program from before the upgrade
-// opens it again. All later writes are lost, so Rollback first passes the checkpoint to the
-// function confirm, and changes nothing if that returns an error. No node may have the directory
-// open. If Rollback is interrupted, it must be called again. The node of a cluster refuses unless
-// the checkpoints of all nodes fit together.
+// opens it again. All later writes are lost, so Rollback passes the checkpoint to the function
+// confirm after all checks, and changes nothing if that returns an error. No node may have the
+// directory open. If Rollback is interrupted, it must be called again. The node of a cluster
+// refuses unless the checkpoints of all nodes fit together.
 func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (err error) {
 	k := newCheckpointer(nil, dir, slog.New(slog.DiscardHandler))
 	c, err := k.read()
@@ -310,16 +310,15 @@ func Rollback(ctx context.Context, dir string, confirm func(Checkpoint) error) (
 	if err := c.Layout.CheckRollback(k.path(checkpointName)); err != nil {
 		return err
 	}
-	if err := confirm(c.Checkpoint); err != nil {
-		return err
-	}
-
 	report, err := Check(ctx, k.path(checkpointName), k.logger, nil)
 	if err == nil && report.ProblemCount > 0 {
 		err = fmt.Errorf("it is %w: %s", storage.ErrDamaged, report.Problems[0])
 	}
 	if err != nil {
 		return fmt.Errorf("check the checkpoint, before any change: %w", err)
+	}
+	if err := confirm(c.Checkpoint); err != nil {
+		return err
 	}
 
 	if err := storage.Rollback(k.fs, dir, k.path(checkpointName), clusterState); err != nil {

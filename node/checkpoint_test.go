@@ -184,13 +184,14 @@ func TestRollbackIsRefused(t *testing.T) {
 
 	migrated := stateOf(t, durable.OS, dir)
 	declined := errors.New("declined")
-	if err := node.Rollback(t.Context(), dir, func(node.Checkpoint) error { return declined }); !errors.Is(err, declined) {
+	decline := func(node.Checkpoint) error { return declined }
+	if err := node.Rollback(t.Context(), dir, decline); !errors.Is(err, declined) {
 		t.Errorf("without a confirmation: got %v, want %v", err, declined)
 	}
 
 	testutil.Must(t, os.RemoveAll(filepath.Join(dir, checkpointDir, "pebble")))
-	if err := node.Rollback(t.Context(), dir, acceptLoss); err == nil {
-		t.Error("the rollback accepts a damaged checkpoint")
+	if err := node.Rollback(t.Context(), dir, decline); err == nil || errors.Is(err, declined) {
+		t.Errorf("got %v, want the refusal of a damaged checkpoint before the confirmation", err)
 	}
 	if !maps.Equal(stateOf(t, durable.OS, dir), migrated) {
 		t.Error("a refused rollback has changed the data")
