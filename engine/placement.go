@@ -71,7 +71,8 @@ type DistributedCollection struct {
 	Local []uint32
 	// Resharding is nil, except while new shards get copies.
 	Resharding *catalog.Resharding
-	// Models changes whenever a change of a model begins, switches or is canceled.
+	// Models changes whenever a change of a model begins, switches or is canceled. The first element
+	// counts the switches.
 	Models [2]int
 
 	shardMap   *catalog.ShardMap
@@ -360,7 +361,7 @@ func (a *Applier) followNames(col *catalog.Collection, shape *schema.Shape) (ref
 }
 
 // MayChangePlacements reports whether a command in a replication group may create, delete, move or
-// replace a distributed shard or a team.
+// replace a distributed shard or a team, or switch their model.
 func MayChangePlacements(group uint32, command []byte) bool {
 	kind, body, err := commands.Split(command)
 	if err != nil || group != catalog.MetaGroup {
@@ -374,7 +375,7 @@ func MayChangePlacements(group uint32, command []byte) bool {
 	case commands.KindDeleteCollection, commands.KindReplaceCollections, commands.KindStepStaged,
 		commands.KindCreateShardKey, commands.KindDeleteShardKey, commands.KindPutTeam, commands.KindDeleteTeam,
 		commands.KindPlaceShard, commands.KindRecoverGroup, commands.KindSpread, commands.KindReshard,
-		commands.KindStepReshard:
+		commands.KindStepReshard, commands.KindStepModelChange:
 		return true
 	}
 	return false

@@ -241,3 +241,32 @@ func awaitMoved(t *testing.T, nodes []*clusterNode, to *clusterNode) {
 		testutil.Eventually(t, "the shard has moved", func() bool { return c.get().cluster.Shards().Has(shard) == (c == to) })
 	}
 }
+
+// TestRollbackAfterChangeOfModel switches the model between two checkpoints. After a rollback, the
+// shards of the earlier one would switch without having the new vectors.
+func TestRollbackAfterChangeOfModel(t *testing.T) {
+	virtual(t, func(t *testing.T) {
+		nodes := changeCluster(t, seededModel{name: "new", weights: 2, dim: oldModel.dim})
+		changeBenchAt(t, nodes[0]).fillCopies(3, 1, 10)
+
+		for i, c := range nodes {
+			withModels := c.configure
+			c.shut()
+			c.cluster.UpgradeWait = 200 * time.Millisecond
+			c.configure = func(config *Config) {
+				withModels(config)
+				config.newestVersion = nextVersion
+			}
+			c.start()
+			awaitReady(t, c)
+
+			if i == 0 {
+				b := changeBenchAt(t, c)
+				must(b.ChangeModel(background, "c", api.ModelChange{Model: "old", Using: "v"}))
+				b.await(changeEnded)
+			}
+		}
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, `collection "c" was`)
+	})
+}

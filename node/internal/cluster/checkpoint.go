@@ -86,8 +86,9 @@ func (m *Member) describeCheckpoint(db *engine.DB, o raftgroup.Options, applied 
 		l.Placements = map[string]string{}
 		m.describeLog(l, o, applied)
 
-		add := func(name string, shards ...api.ShardPlacement) {
+		add := func(name string, switches int, shards ...api.ShardPlacement) {
 			hash := sha256.New()
+			fmt.Fprintln(hash, switches) // of the model, which rely on the new vectors in all shards
 			for _, p := range shards {
 				fmt.Fprintln(hash, p.Shard, p.Version) // a cluster never uses a pair twice
 				if m.isReceiving(p) {
@@ -98,13 +99,13 @@ func (m *Member) describeCheckpoint(db *engine.DB, o raftgroup.Options, applied 
 		}
 		for _, c := range collections {
 			name := fmt.Sprintf("collection %q", c.Name)
-			add(name, c.Shards...)
+			add(name, c.Models[0], c.Shards...)
 			if c.Resharding != nil {
 				l.Transfer = name + " was being resharded"
 			}
 		}
 		for _, t := range db.Teams() {
-			add(fmt.Sprintf("team %q", t.Name), t.ShardPlacement)
+			add(fmt.Sprintf("team %q", t.Name), 0, t.ShardPlacement)
 		}
 	})
 }
@@ -176,13 +177,13 @@ func conflictOf(layouts map[string]Layout) string {
 		l := layouts[node]
 		for _, member := range l.Members {
 			if _, ok := layouts[member]; !ok {
-				return "node " + member + " was removed or kept no checkpoint"
+				return "node " + member + " joined, left or kept no checkpoint"
 			}
 		}
 		for _, other := range layouts {
 			for _, name := range slices.Sorted(maps.Keys(l.Placements)) {
 				if l.Placements[name] != other.Placements[name] {
-					return name + " was created, deleted, moved or resharded"
+					return name + " was created, deleted, moved, resharded or given another model"
 				}
 			}
 		}
@@ -191,7 +192,7 @@ func conflictOf(layouts map[string]Layout) string {
 	return conflict
 }
 
-// callAboutCheckpoints calls all members, and returns the layouts of their checkpoints by their ids.
+// callAboutCheckpoints calls all members, and returns their layouts by their ids.
 func (m *Member) callAboutCheckpoints(ctx context.Context, call checkpointCall) (map[string]Layout, error) {
 	members, err := m.group.Members()
 	if err != nil {
