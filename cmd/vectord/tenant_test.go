@@ -652,7 +652,7 @@ func TestTenantComesBackAfterANewModel(test *testing.T) {
 	t.expect(exitOK, "the export has none", "tenant", "restore", "idle", idle, "--text-field", "text")
 	restore := []string{"tenant", "restore", "acme", dir, "--replace", "--collection", "field", "--collection", "tiers"}
 	t.expect(exitError, "add --text-field", restore...)
-	t.expect(exitError, `"title" is no text`, append(restore, "--text-field", "title")...)
+	t.expect(exitError, `"title" has no usable text`, append(restore, "--text-field", "title")...)
 	t.expect(exitError, `no collection "other"`, append(restore, "--collection", "other")...)
 	t.expect(exitOK, "embedding", append(restore, "--text-field", "text")...)
 	if !strings.Contains(t.points("keys:acme"), "a mistake") {
