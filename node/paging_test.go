@@ -17,9 +17,10 @@ import (
 	"github.com/vectord/vectord/internal/testutil"
 )
 
-// TestCodesMoveToDiskWhenMemoryIsShort writes more codes than the memory limit has room for, and
-// starts again with them. The race detector's graphs are on the heap, and cannot be paged out.
-func TestCodesMoveToDiskWhenMemoryIsShort(t *testing.T) {
+// TestLongCodesMoveToDiskWhenMemoryIsShort writes more codes than the memory limit has room for,
+// and starts again with them. The race detector's graphs are on the heap, and cannot be paged out.
+func TestLongCodesMoveToDiskWhenMemoryIsShort(t *testing.T) {
+	testutil.Long(t)
 	const dim, points, batch, limit = 4096, 2400, 40, 96 << 20 // 38 MiB of codes, of about 30 that are free
 	vector := func(id int) []float32 {
 		rng, v := rand.New(rand.NewPCG(uint64(id), 0)), make([]float32, dim)

@@ -120,7 +120,7 @@ func TestAnswersTakeFromTheBudget(t *testing.T) {
 	if _, err := slow.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}
-	status, response, _ := h.send("POST", "/collections/c/points/scroll", strings.NewReader(`{"limit":100}`))
+	status, response, _ := h.send("POST", "/collections/c/points/scroll?timeout=4", strings.NewReader(`{"limit":100}`))
 	if status != 429 || !strings.Contains(result(t, response), "request less") {
 		t.Errorf("a page without memory for it: %d %.300s", status, response)
 	}

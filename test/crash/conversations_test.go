@@ -31,9 +31,10 @@ const (
 	chatsPath     = "/collections/chats"
 )
 
-// TestConversations stores 200 conversations while the language model is slow and fails, and the
-// server is killed. Each message and each fact must be stored once, in the order of its user.
-func TestConversations(t *testing.T) {
+// TestLongConversations stores 200 conversations while the language model is slow and fails, and
+// the server is killed. Each message and each fact must be stored once, in the order of its user.
+func TestLongConversations(t *testing.T) {
+	testutil.Long(t)
 	t.Parallel()
 	seed := number(t, "CRASH_SEED", rand.Uint64())
 	t.Logf("CRASH_SEED=%d", seed)

@@ -70,7 +70,7 @@ var sequentialTests = []string{
 	"TestYellowUntilMeasured$", "TestPagingChangesNoGraph$", "TestFailedCheckpointGivesItsSpaceBack$",
 	"TestDirectReads$", "TestJSONCoversTheHeap", "TestDecodedBytesCoverTheHeap", "TestSchedules$",
 	"TestMistakes$", "TestSilentReplica$", "TestCluster$", "TestUsage$", "TestFilterRefuses$",
-	"TestRequestsDoNotGrow$", "TestSalvageDamagedTables$", "TestMergedPayloads$", "TestMemoriesLikeModel$",
+	"TestSalvageDamagedTables$", "TestMergedPayloads$", "TestMemoriesLikeModel$",
 	"TestMemoryRankingIsExact$",
 }
 

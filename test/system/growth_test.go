@@ -29,9 +29,10 @@ const (
 	growthCalls = 3
 )
 
-// TestRequestsDoNotGrow counts the rows that each request reads, before and after the server has
-// got five times the data.
-func TestRequestsDoNotGrow(t *testing.T) {
+// TestLongRequestsDoNotGrow counts the rows that each request reads, before and after the server
+// has got five times the data.
+func TestLongRequestsDoNotGrow(t *testing.T) {
+	testutil.Long(t)
 	checkGrowth(t, func(int) string { return "ada" })
 }
 

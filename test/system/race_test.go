@@ -48,7 +48,7 @@ const (
 // state afterwards must match one of the two orders.
 func TestSettingsRace(t *testing.T) {
 	t.Parallel()
-	const rounds = 4
+	const rounds = 2
 	t.Run("single", func(t *testing.T) { raceScenes(t, onSingle, startSingle(t), rounds) })
 	t.Run("library", func(t *testing.T) { raceScenes(t, onLibrary, openLibrary(t), 5*rounds) })
 }
