@@ -118,7 +118,7 @@ func (d *dispatcher) heirOf(q *queue, e *affinity.Learned) api.TradeID {
 	scope := examples.ScopeOf(e.Tags)
 	of := d.rosterOf(q, scope)
 	if tr := q.trainings.byScope[scope]; tr != nil && tr.model != nil && tr.source.agents == of.Signature() {
-		if trade, ok := tr.model.Heir(e.TaskID); ok {
+		if trade, ok := tr.model.Heir(&e.RoutingExample); ok {
 			return trade
 		}
 	}

@@ -45,10 +45,19 @@ type Model struct {
 	classCount int
 	parted     pairs
 	examples   []candidate
-	centers    [][]float32                // the mean direction of each class that has learned examples
-	heirs      map[api.TaskID]api.TradeID // of the learned examples; 0: it is set aside
-	embedded   map[string][]float32       // the vectors of texts, for the next Model
+	centers    [][]float32           // the mean direction of each class that has learned examples
+	heirs      map[claim]api.TradeID // of the learned examples; 0: it is set aside
+	embedded   map[string][]float32  // the vectors of texts, for the next Model
 }
+
+// claim identifies a learned example. A task's example gets another trade when the task is handed
+// back, completed or reassigned.
+type claim struct {
+	task  api.TaskID
+	trade api.TradeID
+}
+
+func claimOf(e *api.RoutingExample) claim { return claim{e.TaskID, e.TradeID} }
 
 // candidate is an example for the classifier, if there is room.
 type candidate struct {
@@ -73,7 +82,7 @@ type Training struct {
 
 // Train returns a Model. It may take seconds.
 func (of *Agents[A]) Train(ctx context.Context, t Training) (*Model, error) {
-	m := &Model{size: of.size, classes: map[api.TradeID]int{}, heirs: map[api.TaskID]api.TradeID{},
+	m := &Model{size: of.size, classes: map[api.TradeID]int{}, heirs: map[claim]api.TradeID{},
 		embedded: map[string][]float32{}}
 
 	lessons, err := of.lessons(ctx, m, &t)
@@ -108,7 +117,7 @@ func (of *Agents[A]) Train(ctx context.Context, t Training) (*Model, error) {
 // fit makes a Model rank by the descriptions and some lessons.
 func (of *Agents[A]) fit(ctx context.Context, m *Model, t *Training, lessons []*lesson, classes []int) (err error) {
 	for _, l := range lessons {
-		m.heirs[l.TaskID] = of.trades[l.trade].Trade
+		m.heirs[claimOf(&l.RoutingExample)] = of.trades[l.trade].Trade
 	}
 
 	m.examples = of.chooseExamples(lessons, classes, m.classCount)
@@ -128,10 +137,10 @@ func (of *Agents[A]) fit(ctx context.Context, m *Model, t *Training, lessons []*
 	return err
 }
 
-// Heir returns the trade for which the Model uses the example of a task, or 0 if it has set the
-// example aside. ok is false if the example is newer than the Model.
-func (m *Model) Heir(task api.TaskID) (trade api.TradeID, ok bool) {
-	trade, ok = m.heirs[task]
+// Heir returns the trade for which the Model uses an example, or 0 if it has set the example aside.
+// ok is false if the example is newer than the Model.
+func (m *Model) Heir(e *api.RoutingExample) (trade api.TradeID, ok bool) {
+	trade, ok = m.heirs[claimOf(e)]
 	return trade, ok
 }
 
@@ -152,7 +161,7 @@ func (of *Agents[A]) lessons(ctx context.Context, m *Model, t *Training) ([]*les
 	var usable []*Learned
 	var texts []string
 	for _, l := range slices.Backward(t.Learned) {
-		m.heirs[l.TaskID] = 0
+		m.heirs[claimOf(&l.RoutingExample)] = 0
 		fits := len(l.Vector) == of.size || l.Vector == nil && l.Text != ""
 		if !fits || !of.MayHaveHeir(&l.RoutingExample) {
 			continue

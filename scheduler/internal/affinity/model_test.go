@@ -66,6 +66,24 @@ func TestTradeOutlivesItsAgents(t *testing.T) {
 	}
 }
 
+func TestModelJudgesOnlyTheExampleThatItSaw(t *testing.T) {
+	bills, bugs := described(nil, []float32{1, 0}), described(nil, []float32{0, 1})
+	handedBack := api.RoutingExample{Text: "a bug in a bill", NotFor: []api.TradeID{bills.Trade}}
+	m, err := agentsOf(bills, bugs).Train(t.Context(), Training{Learned: []*Learned{{handedBack, []float32{1, 0}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if trade, ok := m.Heir(&handedBack); trade != 0 || !ok {
+		t.Errorf("the task that was only handed back: trade %v, known: %t", trade, ok)
+	}
+	completed := handedBack
+	completed.TradeID = bugs.Trade
+	if trade, ok := m.Heir(&completed); ok {
+		t.Errorf("the model gives trade %v to an example that is newer than it", trade)
+	}
+}
+
 // TestTrainingIsBounded has more texts than a classifier takes. Each trade must get its share.
 func TestTrainingIsBounded(t *testing.T) {
 	lists := make([][]candidate, 3)
