@@ -93,7 +93,7 @@ type session struct {
 }
 
 func newSession(t *testing.T, url string, variables map[string]string) *session {
-	ofTheMoment := []string{"time", "time_zone_data", "oldest_ms", "last_seen", "lease_expires_at"}
+	ofTheMoment := []string{"time", "time_zone_data", "oldest_ms", "last_seen", "lease_expires_at", "waiting_reason"}
 	return &session{t: t, url: url, variables: variables, ignored: ofTheMoment}
 }
 
