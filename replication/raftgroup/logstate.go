@@ -95,39 +95,41 @@ func earlierMembers(logs LogStore, last uint64, newest snapshotMeta) (ids []stri
 	return ids, err
 }
 
-// MembersOf returns the latest members in the log of a group that is not open. It changes nothing.
-func MembersOf(o Options) ([]Member, error) {
-	o = o.withDefaults()
-	newest, _, err := (&snapshotStore{fs: o.FS, root: o.SnapshotDir}).newest()
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	last, err := o.Logs.LastIndex()
-	if err != nil {
-		return nil, err
-	}
-	return loggedMembers(o.Logs, last, newest, 0)
+// ClosedLog is the log of a group that is not open. Its methods change nothing.
+type ClosedLog struct {
+	logs   LogStore
+	newest snapshotMeta // zero: there is no snapshot
+	last   uint64       // the index of the last entry in logs
 }
 
-// MayApply reports whether a group that is not open may still apply a command that is wanted.
-// applied is the index of the last logentry.Entry in its state. It changes nothing.
-func MayApply(o Options, applied uint64, wanted func(group uint32, command []byte) bool) (bool, error) {
+// ClosedLogOf finds the newest snapshot and the last entry of a group that is not open.
+func ClosedLogOf(o Options) (ClosedLog, error) {
 	o = o.withDefaults()
 	newest, _, err := (&snapshotStore{fs: o.FS, root: o.SnapshotDir}).newest()
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, err
-	}
-	if newest.Applied > applied { // a snapshot may have the effect of any command
-		return true, nil
-	}
-	last, err := o.Logs.LastIndex()
-	if err != nil {
-		return false, err
+		return ClosedLog{}, err
 	}
 
-	for at := max(applied>>operationBits, newest.Index+1); at <= last; at++ {
+	last, err := o.Logs.LastIndex()
+	if err != nil {
+		return ClosedLog{}, err
+	}
+	return ClosedLog{logs: o.Logs, newest: newest, last: last}, nil
+}
+
+// Members returns the latest members in the log.
+func (c ClosedLog) Members() ([]Member, error) { return loggedMembers(c.logs, c.last, c.newest, 0) }
+
+// MayApply reports whether the group may still apply a command that is wanted. applied is the index
+// of the last logentry.Entry in its state.
+func (c ClosedLog) MayApply(applied uint64, wanted func(group uint32, command []byte) bool) (bool, error) {
+	if c.newest.Applied > applied { // a snapshot may have the effect of any command
+		return true, nil
+	}
+
+	for at := max(applied>>operationBits, c.newest.Index+1); at <= c.last; at++ {
 		var l raft.Log
-		if err := o.Logs.GetLog(at, &l); err != nil {
+		if err := c.logs.GetLog(at, &l); err != nil {
 			return false, fmt.Errorf("entry %d of the log: %w", at, err)
 		}
 		if l.Type != raft.LogCommand {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -73,57 +74,70 @@ func (l *Layout) CheckRollback(dir string) error {
 // describeCheckpoint records the Layout of a new checkpoint. No group may be open yet, so that the
 // data still equal the checkpoint.
 func (m *Member) describeCheckpoint(db *engine.DB, o raftgroup.Options, applied uint64) error {
-	collections, _, err := db.DistributedCollections()
-	if err != nil {
-		return err
-	}
-
-	return m.checkpointer.UpdateLayout(db.Version(), func(l *Layout) {
+	var errDescribe error
+	err := m.checkpointer.UpdateLayout(db.Version(), func(l *Layout) {
 		if l.Placements != nil {
 			return
 		}
 
-		l.Placements = map[string]string{}
+		var collections []engine.DistributedCollection
+		if collections, _, errDescribe = db.DistributedCollections(); errDescribe != nil {
+			return
+		}
 		m.describeLog(l, o, applied)
-
-		add := func(name string, switches int, shards ...api.ShardPlacement) {
-			hash := sha256.New()
-			fmt.Fprintln(hash, switches) // of the model, which rely on the new vectors in all shards
-			for _, p := range shards {
-				fmt.Fprintln(hash, p.Shard, p.Version) // a cluster never uses a pair twice
-				if m.isReceiving(p) {
-					l.Transfer = name + " was being moved"
-				}
-			}
-			l.Placements[name] = fmt.Sprintf("%.16x", hash.Sum(nil))
-		}
-		for _, c := range collections {
-			name := fmt.Sprintf("collection %q", c.Name)
-			add(name, c.Models[0], c.Shards...)
-			if c.Resharding != nil {
-				l.Transfer = name + " was being resharded"
-			}
-		}
-		for _, t := range db.Teams() {
-			add(fmt.Sprintf("team %q", t.Name), 0, t.ShardPlacement)
-		}
+		m.describePlacements(l, collections, db.Teams())
 	})
+	return errors.Join(errDescribe, err)
 }
 
 // describeLog adds to a Layout what only the cluster's log has. After a crash, that log is ahead of
 // the catalog, and a rollback would apply the rest.
 func (m *Member) describeLog(l *Layout, o raftgroup.Options, applied uint64) {
-	members, errMembers := raftgroup.MembersOf(o)
+	damaged := fmt.Sprintf("node %d had a damaged log", m.id) // opening the group repairs or reports it
+	log, err := raftgroup.ClosedLogOf(o)
+	if err != nil {
+		l.Transfer = damaged
+		return
+	}
+
+	members, errMembers := log.Members()
 	for _, member := range members {
 		l.Members = append(l.Members, member.ID)
 	}
 
-	isAhead, err := raftgroup.MayApply(o, applied, engine.MayChangePlacements)
+	isAhead, err := log.MayApply(applied, engine.MayChangePlacements)
 	switch {
-	case err != nil || errMembers != nil: // opening the group repairs or reports it
-		l.Transfer = fmt.Sprintf("node %d had a damaged log", m.id)
+	case err != nil || errMembers != nil:
+		l.Transfer = damaged
 	case isAhead:
 		l.Transfer = fmt.Sprintf("node %d stopped before it had applied a change of collections or teams", m.id)
+	}
+}
+
+// describePlacements adds the distributed collections and the teams to a Layout.
+func (m *Member) describePlacements(l *Layout, collections []engine.DistributedCollection, teams []api.Team) {
+	l.Placements = map[string]string{}
+	add := func(name string, switches int, shards ...api.ShardPlacement) {
+		hash := sha256.New()
+		fmt.Fprintln(hash, switches) // of the model, which rely on the new vectors in all shards
+		for _, p := range shards {
+			fmt.Fprintln(hash, p.Shard, p.Version) // a cluster never uses a pair twice
+			if m.isReceiving(p) {
+				l.Transfer = name + " was being moved"
+			}
+		}
+		l.Placements[name] = fmt.Sprintf("%.16x", hash.Sum(nil))
+	}
+
+	for _, c := range collections {
+		name := fmt.Sprintf("collection %q", c.Name)
+		add(name, c.Models[0], c.Shards...)
+		if c.Resharding != nil {
+			l.Transfer = name + " was being resharded"
+		}
+	}
+	for _, t := range teams {
+		add(fmt.Sprintf("team %q", t.Name), 0, t.ShardPlacement)
 	}
 }
 
@@ -138,7 +152,11 @@ func (m *Member) isReceiving(p api.ShardPlacement) bool {
 	if err != nil {
 		return true // opening the replica reports the error, here and below
 	}
-	members, err := raftgroup.MembersOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.shards.dir(p.Shard), snapshotDir)})
+	log, err := raftgroup.ClosedLogOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.shards.dir(p.Shard), snapshotDir)})
+	if err != nil {
+		return true
+	}
+	members, err := log.Members()
 	if err != nil {
 		return true
 	}
@@ -180,8 +198,10 @@ func conflictOf(layouts map[string]Layout) string {
 				return "node " + member + " joined, left or kept no checkpoint"
 			}
 		}
+
+		names := slices.Sorted(maps.Keys(l.Placements))
 		for _, other := range layouts {
-			for _, name := range slices.Sorted(maps.Keys(l.Placements)) {
+			for _, name := range names {
 				if l.Placements[name] != other.Placements[name] {
 					return name + " was created, deleted, moved, resharded or given another model"
 				}
