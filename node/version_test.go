@@ -163,10 +163,19 @@ func TestRollbackOfCluster(t *testing.T) {
 			awaitReady(t, c)
 		}
 	}
-	// place begins to move the only shard to a node.
-	place := func(t *testing.T, at *clusterNode, node uint64) {
+	// place begins to move the only shard to some nodes.
+	place := func(t *testing.T, at *clusterNode, to ...uint64) {
 		p := placementOf(t, at)[0]
-		testutil.Must(t, at.get().replica.DB.PlaceShard(t.Context(), "c", p.Shard, p.Version, []uint64{node}))
+		testutil.Must(t, at.get().replica.DB.PlaceShard(t.Context(), "c", p.Shard, p.Version, to))
+	}
+	goBack := func(t *testing.T, nodes []*clusterNode) {
+		rollBackAll(t, nodes, "")
+		for _, c := range nodes {
+			c.configure = nil
+			c.start()
+		}
+		awaitHealthy(t, nodes[0])
+		intact(t, nodes[0])
 	}
 
 	f("changes before and after the upgrade", func(t *testing.T, nodes []*clusterNode) {
@@ -178,14 +187,7 @@ func TestRollbackOfCluster(t *testing.T) {
 		upgrade(t, nodes...)
 		testutil.Must(t, nodes[0].get().Engine().CreateTeam(t.Context(), "late", 3))
 		awaitNextVersion(t, nodes)
-
-		rollBackAll(t, nodes, "")
-		for _, c := range nodes {
-			c.configure = nil
-			c.start()
-		}
-		awaitHealthy(t, nodes[0])
-		intact(t, nodes[0])
+		goBack(t, nodes)
 	})
 	f("a team is created between two nodes", func(t *testing.T, nodes []*clusterNode) {
 		upgrade(t, nodes[0])
@@ -208,6 +210,36 @@ func TestRollbackOfCluster(t *testing.T) {
 		upgrade(t, nodes[1:]...)
 		awaitNextVersion(t, nodes)
 		rollBackAll(t, nodes, `collection "c" was being moved`)
+	})
+	// The first node's checkpoint has it as the shard's only voter. After a rollback it would elect
+	// itself, although the second node has later entries.
+	sourceFirst := func(t *testing.T, nodes []*clusterNode, to ...uint64) {
+		filled(t, nodes[0], 1, 1)
+		place(t, nodes[0], nodes[0].get().cluster.Self())
+		awaitMoved(t, nodes, nodes[0])
+
+		nodes[1].shut() // so it cannot get its copy
+		place(t, nodes[0], to...)
+		upgrade(t, nodes[0])
+		nodes[1].start()
+		awaitHealthy(t, nodes[0])
+		upgrade(t, nodes[1:]...)
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, `collection "c" was being moved`)
+	}
+	f("a shard is leaving the first node", func(t *testing.T, nodes []*clusterNode) {
+		sourceFirst(t, nodes, nodes[1].get().cluster.Self())
+	})
+	f("a shard of the first node is getting another copy", func(t *testing.T, nodes []*clusterNode) {
+		sourceFirst(t, nodes, nodes[0].get().cluster.Self(), nodes[1].get().cluster.Self())
+	})
+	f("a shard has got another copy before the upgrade", func(t *testing.T, nodes []*clusterNode) {
+		filled(t, nodes[0], 1, 2)
+		place(t, nodes[0], nodes[0].get().cluster.Self(), nodes[1].get().cluster.Self(), nodes[2].get().cluster.Self())
+		awaitHealthy(t, nodes[0])
+		upgrade(t, nodes...)
+		awaitNextVersion(t, nodes)
+		goBack(t, nodes)
 	})
 	f("a node crashes before its store has a new team", func(t *testing.T, nodes []*clusterNode) {
 		upgrade(t, nodes[:2]...)

@@ -122,7 +122,7 @@ func (m *Member) describePlacements(l *Layout, collections []engine.DistributedC
 		fmt.Fprintln(hash, switches) // of the model, which rely on the new vectors in all shards
 		for _, p := range shards {
 			fmt.Fprintln(hash, p.Shard, p.Version) // a cluster never uses a pair twice
-			if m.isReceiving(p) {
+			if m.isMoving(p) {
 				l.Transfer = name + " was being moved"
 			}
 		}
@@ -141,31 +141,45 @@ func (m *Member) describePlacements(l *Layout, collections []engine.DistributedC
 	}
 }
 
-// isReceiving reports whether a shard that is not open has moved to this node, and its log lacks
-// the end of that move. The catalog cannot tell, because it records only the beginning.
-func (m *Member) isReceiving(p api.ShardPlacement) bool {
-	if len(p.Former) == 0 || !slices.Contains(p.Nodes, m.id) {
+// isMoving reports whether this node's copy of a shard lacks the end of a move, or of a change in the
+// number of copies. The catalog cannot tell, because it records only the beginning. After a rollback,
+// such a copy could elect a leader without the new nodes, although these have later entries.
+func (m *Member) isMoving(p api.ShardPlacement) bool {
+	stays := slices.Contains(p.Nodes, m.id)
+	leaves := slices.Contains(p.Former, m.id) && m.shards.Has(p.Shard)
+	if p.Version == 1 || !stays && !leaves {
 		return false
 	}
 
-	logs, err := m.store.Group(groupOf(p.Shard))
+	members, err := m.loggedMembers(p.Shard)
 	if err != nil {
-		return true // opening the replica reports the error, here and below
-	}
-	log, err := raftgroup.ClosedLogOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.shards.dir(p.Shard), snapshotDir)})
-	if err != nil {
-		return true
-	}
-	members, err := log.Members()
-	if err != nil {
-		return true
+		return true // opening the replica reports the error
 	}
 
-	isFormer := func(member raftgroup.Member) bool {
-		return slices.ContainsFunc(p.Former, func(node uint64) bool { return id(node) == member.ID })
+	isMember := func(node uint64) bool {
+		return slices.ContainsFunc(members, func(member raftgroup.Member) bool { return member.ID == id(node) })
 	}
-	isThisVoter := func(member raftgroup.Member) bool { return member.Voter && member.ID == m.raftID }
-	return slices.ContainsFunc(members, isFormer) || !slices.ContainsFunc(members, isThisVoter)
+	lacksVote := func(node uint64) bool {
+		return !slices.ContainsFunc(members, func(member raftgroup.Member) bool { return member.ID == id(node) && member.Voter })
+	}
+	if leaves {
+		return isMember(m.id)
+	}
+	return slices.ContainsFunc(p.Former, isMember) || slices.ContainsFunc(p.Nodes, lacksVote)
+}
+
+// loggedMembers returns the latest members in the log of a shard that is not open.
+func (m *Member) loggedMembers(shard uint32) ([]raftgroup.Member, error) {
+	logs, err := m.store.Group(groupOf(shard))
+	if err != nil {
+		return nil, err
+	}
+
+	log, err := raftgroup.ClosedLogOf(raftgroup.Options{Logs: logs, SnapshotDir: filepath.Join(m.shards.dir(shard), snapshotDir)})
+	if err != nil {
+		return nil, err
+	}
+	return log.Members()
 }
 
 // checkpointCall is the body of methodCheckpoint. The response is the node's Layout.
