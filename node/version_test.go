@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -259,10 +260,63 @@ func TestRollbackOfCluster(t *testing.T) {
 		awaitNextVersion(t, nodes)
 		rollBackAll(t, nodes[:2], "kept no checkpoint")
 	})
+	f("a collection is resharded between two nodes", func(t *testing.T, nodes []*clusterNode) {
+		createDistributed(t, nodes[0], 1, 1)
+		upgrade(t, nodes[0])
+		reshardToTwo(t, nodes[0])
+		upgrade(t, nodes[1:]...)
+		awaitNextVersion(t, nodes)
+		rollBackAll(t, nodes, `collection "c" was created, deleted, moved, resharded`)
+	})
+	f("a collection is resharded after the last node", func(t *testing.T, nodes []*clusterNode) {
+		filled(t, nodes[0], 1, 1)
+		upgrade(t, nodes...)
+		reshardToTwo(t, nodes[0])
+		awaitNextVersion(t, nodes)
+		goBack(t, nodes)
+	})
+	f("a node is removed between two nodes", func(t *testing.T, nodes []*clusterNode) {
+		upgrade(t, nodes[0])
+		removed := nodes[2].get().cluster.Self()
+		nodes[2].shut()
+		testutil.Must(t, leaderOf(t, nodes[:2]).get().Membership().RemovePeer(t.Context(), removed, false))
+		upgrade(t, nodes[1])
+		awaitNextVersion(t, nodes[:2])
+		rollBackAll(t, nodes[:2], "joined, left or kept no checkpoint")
+	})
+	f("a node joins and restarts before the migration", func(t *testing.T, nodes []*clusterNode) {
+		filled(t, nodes[0], 1, 3)
+		late := describeNode(t, nodes[0].address())
+		all := append(slices.Clone(nodes), late)
+		for _, c := range all {
+			c.cluster.UpgradeWait = time.Hour
+			c.configure = func(config *Config) { config.newestVersion = nextVersion }
+		}
+		for _, c := range nodes {
+			c.shut()
+			c.start()
+			awaitReady(t, c)
+		}
+		votes(t, late.run(), len(all))
+
+		upgrade(t, late) // makes a checkpoint
+		upgrade(t, nodes...)
+		awaitNextVersion(t, all)
+		rollBackAll(t, []*clusterNode{late}, "leave it out")
+		goBack(t, nodes)
+	})
 	f("the cluster has not migrated", func(t *testing.T, nodes []*clusterNode) {
 		upgrade(t, nodes[0])
 		rollBackAll(t, nodes[:1], "has not migrated")
 	})
+}
+
+// reshardToTwo gives the collection c two shards, and waits for the end.
+func reshardToTwo(t *testing.T, at *clusterNode) {
+	t.Helper()
+	testutil.Must(t, at.get().Engine().Reshard(t.Context(), "c", api.Reshard{Shards: 2}))
+	testutil.Eventually(t, "there are two shards", func() bool { return len(placementOf(t, at)) == 2 })
+	awaitHealthy(t, at)
 }
 
 // awaitMoved waits until only one node has the first shard of the collection c.

@@ -18,7 +18,8 @@ func (rollbackCmd) Help() string {
 the previous version opens the directory again. All writes since the upgrade are lost, and data that were deleted since come
 back. In a cluster, stop all servers, and run it for each of them without --accept-loss. If none refuses, run it for each with
 that flag, and start them all at once. The cluster continues with the newest of their checkpoints. All servers refuse if shards,
-models, teams or nodes have changed between the first server's upgrade and the last. If the command is interrupted, run it again.
+models, teams or nodes have changed between the first server's upgrade and the last. Leave out servers that have joined since.
+If the command is interrupted, run it again.
 
     vectord rollback --data-dir /var/lib/vectord --accept-loss`
 }

@@ -25,7 +25,8 @@ import (
 // The previous program cannot be told to move nothing, and a rollback sees only one stopped node.
 // So each node records the Layout of its checkpoint. Before the leader raises the version, it
 // compares the layouts, and all members record the outcome. Thus all nodes of a cluster that has
-// migrated agree to a rollback, or none does.
+// migrated agree to a rollback, or none does. The exception is a node that has joined meanwhile,
+// which stays behind.
 
 // Layout describes the shards and teams in a node's checkpoint.
 type Layout struct {
@@ -43,6 +44,9 @@ type Layout struct {
 // Verdict says whether the checkpoints of all members fit together.
 type Verdict struct {
 	Conflict string `json:"conflict,omitempty"` // why they do not; empty: they do
+	// Late has the ids of the nodes that have joined after another node's checkpoint. They must not go
+	// back: the others would elect a leader without them, which may reuse the terms of their entries.
+	Late []string `json:"late,omitempty"`
 }
 
 // Checkpointer keeps the checkpoint of a node.
@@ -67,6 +71,9 @@ func (l *Layout) CheckRollback(dir string) error {
 		return api.Errorf(api.KindConflict, "the checkpoints of the nodes do not fit together, because %s during the upgrade. "+
 			"A rollback could lose older data too, so all nodes refuse it. Nothing has changed: "+
 			"start this version again, or restore a backup from before the upgrade with the previous version", l.Verdict.Conflict)
+	case slices.Contains(l.Verdict.Late, id(identity.ID)):
+		return api.Errorf(api.KindConflict, "this node has joined the cluster after the upgrade began, so leave it out: "+
+			"roll back and start the other nodes, and then let this one join them with an empty data directory")
 	}
 	return nil
 }
@@ -197,9 +204,29 @@ func (m *Member) judgeCheckpoints(ctx context.Context) error {
 		return err
 	}
 
-	call.Verdict = &Verdict{Conflict: conflictOf(layouts)}
+	late := lateNodes(layouts)
+	for _, node := range late {
+		delete(layouts, node)
+	}
+
+	call.Verdict = &Verdict{Conflict: conflictOf(layouts), Late: late}
 	_, err = m.callAboutCheckpoints(ctx, call)
 	return err
+}
+
+// lateNodes returns the Verdict.Late of the layouts of some nodes. A node has a checkpoint although
+// it has joined with the new program, if it restarts before the migration.
+func lateNodes(layouts map[string]Layout) (late []string) {
+	for _, node := range slices.Sorted(maps.Keys(layouts)) {
+		for other, l := range layouts {
+			knowsMembers := slices.Contains(l.Members, other) // not with a damaged log, or while it joins
+			if knowsMembers && !slices.Contains(l.Members, node) {
+				late = append(late, node)
+				break
+			}
+		}
+	}
+	return late
 }
 
 // conflictOf returns the Verdict.Conflict of the layouts of some nodes.
