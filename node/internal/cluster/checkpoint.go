@@ -148,9 +148,9 @@ func (m *Member) describePlacements(l *Layout, collections []engine.DistributedC
 	}
 }
 
-// isMoving reports whether this node's copy of a shard lacks the end of a move, or of a change in the
-// number of copies. The catalog cannot tell, because it records only the beginning. After a rollback,
-// such a copy could elect a leader without the new nodes, although these have later entries.
+// isMoving reports whether this node's copy of a shard lacks the end of a move, or of a change in
+// the number of copies. The catalog cannot tell, because it records only the beginning. After a
+// rollback, such a copy could elect a leader without the new nodes, which have later entries.
 func (m *Member) isMoving(p api.ShardPlacement) bool {
 	stays := slices.Contains(p.Nodes, m.id)
 	leaves := slices.Contains(p.Former, m.id) && m.shards.Has(p.Shard)
