@@ -44,7 +44,7 @@ func (a *Applier) earlier(w *commands.Write) (r recorded, refusal, err error) {
 
 // addReceipt adds the receipt of a request, which may be nil, to r.
 func (a *Applier) addReceipt(r *recorded, q *commands.Request) (refusal, err error) {
-	if q == nil || q.Unused && !a.db.untrusted {
+	if q == nil || q.KeyKind == commands.KeyUnused && !a.db.untrusted {
 		return nil, nil
 	}
 	record, ok, err := a.liveRecord(a.entry.Group, q.Key)

@@ -127,7 +127,7 @@ func (w *runningWrite) partsOf(ctx context.Context, g *group) ([]*Part, error) {
 	allRecord := inLedger && w.key != "" && w.steps[g.first].byFilter
 
 	// The client of a distributed shard may send a part twice.
-	isUnused := w.request != nil && w.request.Temporary && !w.begun && !w.collection.Distributed
+	isUnused := w.request != nil && w.request.IsTemporary() && !w.begun && !w.collection.Distributed
 
 	parts := make([]*Part, shards)
 	add := func(shardIndex int, items commands.Numbered, progress commands.Progress) {
@@ -135,7 +135,10 @@ func (w *runningWrite) partsOf(ctx context.Context, g *group) ([]*Part, error) {
 		part.Numbered = items
 		if w.request != nil {
 			part.Request = new(*w.request)
-			part.Request.Progress, part.Request.Unused = progress, isUnused
+			part.Request.Progress = progress
+			if isUnused {
+				part.Request.KeyKind = commands.KeyUnused
+			}
 		}
 		parts[shardIndex] = &part
 	}
@@ -160,7 +163,7 @@ func (w *runningWrite) partsOf(ctx context.Context, g *group) ([]*Part, error) {
 		parts[home].Result = g.result
 	}
 
-	if w.request != nil && w.request.Temporary {
+	if w.request != nil && w.request.IsTemporary() {
 		markFinal(parts)
 	}
 	return parts, w.addFormerKeys(g, parts)

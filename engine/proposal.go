@@ -139,7 +139,9 @@ func (p *proposal) command(items commands.Numbered, following []commands.Number)
 	}
 
 	request := *p.Request
-	p.Request.Unused = false
+	if p.Request.KeyKind == commands.KeyUnused {
+		p.Request.KeyKind = commands.KeyTemporary
+	}
 	if len(following) > 0 {
 		request.Next, request.Final = following[0], false
 	}
@@ -196,7 +198,7 @@ func (p *proposal) acceptFiltered(ctx, waitCtx context.Context) (result Written,
 	}
 
 	// If the client may repeat the write, the shard must record that there was nothing to do.
-	isRepeatable := p.Former.Key != "" || p.Request != nil && !p.Request.Temporary
+	isRepeatable := p.Former.Key != "" || p.Request != nil && !p.Request.IsTemporary()
 	if resolved && len(ids) == 0 && !isRepeatable {
 		return result, nil
 	}

@@ -349,7 +349,7 @@ func (l *randomLog) writeTo(c *catalog.Collection, s *shard.Shard) commands.Writ
 	}
 	if l.rng.IntN(3) == 0 {
 		w.Request = &commands.Request{Key: l.receiptKey(), Fingerprint: l.rng.Uint64N(2), Progress: l.progress(),
-			Temporary: l.rng.IntN(2) == 0, Final: l.rng.IntN(4) == 0}
+			KeyKind: oneOf(l, commands.KeyTemporary, commands.KeyOfClient), Final: l.rng.IntN(4) == 0}
 	}
 	return w
 }

@@ -192,7 +192,7 @@ func (w *runningWrite) useReceipts() {
 	case w.key != "":
 		w.request = &commands.Request{Key: commands.ReceiptKeyOf(w.key), Fingerprint: w.fingerprint}
 	case w.fanout.shards != nil: // other shards may take over
-		w.request = &commands.Request{Temporary: true}
+		w.request = &commands.Request{KeyKind: commands.KeyTemporary}
 		rand.Read(w.request.Key[:]) // never fails
 	}
 }

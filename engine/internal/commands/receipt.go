@@ -255,38 +255,33 @@ type Request struct {
 	Fingerprint uint64 // hash of the client's request
 	// Progress holds once the whole command is applied. It is zero for a command without a step.
 	Progress
-	// Temporary says that the server has chosen the key, so only this attempt needs the receipt.
-	Temporary bool
-	// Unused says that the shard has had no other command with the temporary key. It spares each
-	// replica the search for a receipt.
-	Unused bool
+	KeyKind KeyKind
 	// Final says that nobody needs the receipt once the whole command is applied.
 	Final bool
 }
 
+// KeyKind says who has chosen the key of a request. The log stores its values.
+type KeyKind byte
+
+const (
+	// KeyOfClient is the key of a client, which may repeat its request.
+	KeyOfClient KeyKind = iota
+	// KeyTemporary is a key that the server has chosen. Only this attempt needs the receipt.
+	KeyTemporary
+	// KeyUnused is a temporary key with which the shard has had no other command. It spares each
+	// replica the search for a receipt.
+	KeyUnused
+)
+
+// IsTemporary reports whether the server has chosen the key.
+func (q *Request) IsTemporary() bool { return q.KeyKind != KeyOfClient }
+
 // Lifetime returns how long the receipt of the request is kept.
 func (q *Request) Lifetime() time.Duration {
-	if q.Temporary {
+	if q.IsTemporary() {
 		return TemporaryLifetime
 	}
 	return RecordLifetime
-}
-
-// The kinds of keys in an encoded Request.
-const (
-	keyOfClient byte = iota
-	keyTemporary
-	keyUnused
-)
-
-func (q *Request) kindOfKey() byte {
-	switch {
-	case !q.Temporary:
-		return keyOfClient
-	case q.Unused:
-		return keyUnused
-	}
-	return keyTemporary
 }
 
 // appendRequest encodes a request with the numbers of its command's items.
@@ -294,7 +289,7 @@ func appendRequest(dst []byte, q *Request, numbers []Number) []byte {
 	dst = append(dst, q.Key[:]...)
 	dst = binary.AppendFixed64(dst, q.Fingerprint)
 	dst = q.Progress.append(dst)
-	dst = appendFlag(append(dst, q.kindOfKey()), q.Final)
+	dst = appendFlag(append(dst, byte(q.KeyKind)), q.Final)
 
 	dst = binary.AppendUvarint(dst, len(numbers))
 	var previous Number
@@ -307,8 +302,7 @@ func appendRequest(dst []byte, q *Request, numbers []Number) []byte {
 
 func readRequest(r *binary.Reader) (q *Request, numbers []Number) {
 	q = &Request{Key: r.Bytes16(), Fingerprint: r.Fixed64(), Progress: readProgress(r)}
-	kind := r.Byte()
-	q.Temporary, q.Unused = kind != keyOfClient, kind == keyUnused
+	q.KeyKind = KeyKind(r.Byte())
 	q.Final = r.Byte() != 0
 
 	numbers = make([]Number, r.Count(1))

@@ -85,8 +85,8 @@ func TestNumbersByID(t *testing.T) {
 
 func numberedWrite() *Write {
 	w := someWrite()
-	w.Request = &Request{Key: ReceiptKeyOf("key"), Fingerprint: 5, Progress: Progress{SliceOf(1, 3), StartOf(3)}, Temporary: true,
-		Unused: true}
+	w.Request = &Request{Key: ReceiptKeyOf("key"), Fingerprint: 5, Progress: Progress{SliceOf(1, 3), StartOf(3)},
+		KeyKind: KeyUnused}
 	w.Numbers = InOrder(2, w.Operations).Numbers
 	return w
 }

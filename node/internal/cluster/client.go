@@ -268,7 +268,7 @@ func (sc shardClient) Write(ctx context.Context, collection string, part engine.
 	}
 
 	m := write
-	if !part.Request.Temporary {
+	if !part.Request.IsTemporary() {
 		m.access = idempotent
 	}
 	return ask(ctx, sc, m, askCall[engine.Part]{collection, part})
