@@ -211,8 +211,7 @@ func (c tasks) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOut
 		outcomes[i], err = c.callOne(ctx, calls[i])
 		outcomes[i].Err = err
 		if status := StatusOf(err); err != nil && (status < http.StatusBadRequest || status >= http.StatusTooManyRequests) {
-			failAll(outcomes[i+1:], errInOutcome, errNotSent)
-			return outcomes, err
+			return outcomes[:i+1], err
 		}
 	}
 	return outcomes, nil
