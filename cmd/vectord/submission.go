@@ -129,8 +129,8 @@ func (s *submission) noteStored(id api.TaskID) {
 	}
 }
 
-// failed notes how far a batch has come, and returns its error. isShifted says that the positions
-// in the batch differ from those of the lines.
+// failed notes how far a batch has come, and returns its error. If isShifted, the positions in the
+// batch are not the line numbers.
 func (s *submission) failed(err error, isShifted bool) error {
 	if partial, ok := errors.AsType[*client.Partial[api.Submitted]](err); ok {
 		for _, i := range slices.Sorted(maps.Keys(partial.Stored)) {

@@ -13,8 +13,8 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
-// tooLong matches reasons which say that a text will never fit. llama.cpp gives such a reason with
-// status 500, and OpenAI with 429. All other fields equal those of a failure that passes.
+// tooLong matches the reasons for a text that will never fit. llama.cpp refuses such a text with
+// status 500, and OpenAI with 429. Only the reason tells these responses from a temporary failure.
 var tooLong = regexp.MustCompile(
 	`(?i)\b(input|prompt)\b.{0,40}\b(is too (large|long)|is larger than|exceeds)|^request too large`)
 

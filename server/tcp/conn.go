@@ -435,7 +435,8 @@ func (c *conn) decompress(f *frame, maxBytes int) error {
 		return errBeforeHello(n, maxBytes)
 	}
 
-	// A frame that holds bytes could get the turn to overdraw, and queue behind one that waits for it.
+	// Return the body's bytes first. Otherwise this frame could get the turn to overdraw, and then
+	// queue behind a frame that waits for this turn.
 	f.memory.Return(f.BodyBytes)
 	if err := f.reserve(n); err != nil {
 		return err
