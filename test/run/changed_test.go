@@ -45,7 +45,7 @@ func TestReach(t *testing.T) {
 	f("bench/plot/plot.go", "+bench/plot +bench -bench/zoo")
 	f("go.mod", "+storage +clients-web")
 
-	for _, path := range slices.Concat(protocolFiles, serverTests, []string{serverPackage, lintPackage, slowest}) {
+	for _, path := range slices.Concat(protocolFiles, serverTests, slowest, []string{serverPackage, lintPackage}) {
 		if _, err := os.Stat(path); err != nil {
 			t.Error(err)
 		}

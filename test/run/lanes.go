@@ -1,13 +1,17 @@
 package main
 
-import "slices"
+import (
+	"runtime"
+	"slices"
+	"strconv"
+)
 
 // This file says which tests each command runs. Lanes run in parallel, and the parts of a lane run
 // one after the other.
 
 const (
-	// slowest is the package with the slowest tests.
-	slowest = "node"
+	// nodePackage has the tests of whole nodes.
+	nodePackage = "node"
 	// benchFolder has the benchmarks, whose tests only run with -full.
 	benchFolder = "bench"
 
@@ -21,22 +25,21 @@ const (
 	long = "TEST_LONG=1"
 )
 
-// quickLanes returns the lanes for some of the quick tests. The tests of the clients wait for
-// servers about half of the time, so they leave enough processor time for the Go tests. The browser
-// follows these, so that both lanes take about as long.
+// quickLanes returns the lanes for some of the quick tests. Each part waits for servers about half
+// of the time, so it takes three lanes to keep two cores busy.
 func quickLanes(s selection) [][]part {
-	var goLane, clientLane []part
+	var goLane, pythonLane, nodeLane []part
 	if len(s.packages) > 0 {
-		goLane = []part{goTests("go", s.packages, "-skip", slowTests)}
+		goLane = []part{goTests("go", s.packages, "-skip", slowTests, "-p="+strconv.Itoa(runtime.NumCPU()+1))}
 	}
 	for _, kind := range s.clients {
-		if kind == "web" {
-			goLane = append(goLane, clients(kind))
+		if kind == "python" {
+			pythonLane = append(pythonLane, clients(kind))
 		} else {
-			clientLane = append(clientLane, clients(kind))
+			nodeLane = append(nodeLane, clients(kind))
 		}
 	}
-	return [][]part{goLane, clientLane}
+	return [][]part{goLane, pythonLane, nodeLane}
 }
 
 // raceLanes returns the lane for corePackages with the race detector.
@@ -57,7 +60,7 @@ func fullLanes(packages, raced []string) [][]part {
 		{
 			// Some clusters run in real time. With the race detector, they lose their leaders if they share
 			// a process and a busy machine with another test.
-			races("race-node", []string{slowest}, "-run", anyOf(nodeRaces), "-parallel=1"),
+			races("race-node", []string{nodePackage}, "-run", anyOf(nodeRaces), "-parallel=1"),
 			races("race-slow", corePackages, "-run", anyOf(slowRaces)),
 			races("race", raced, "-skip", skipping(sequentialTests), "-parallel=1"),
 			clients("python").with(long),
@@ -97,11 +100,14 @@ func races(name string, packages []string, flags ...string) part {
 	return p.with("CGO_ENABLED=1")
 }
 
-// patterns returns packages as `go test` takes them. The slowest one comes first, so that the
+// slowest has the packages whose tests take longest.
+var slowest = []string{nodePackage, "cmd/vectord"}
+
+// patterns returns packages as `go test` takes them. The slowest ones come first, so that the
 // others run at the same time.
 func patterns(packages []string) (args []string) {
 	for _, dir := range packages {
-		if dir == slowest {
+		if slices.Contains(slowest, dir) {
 			args = slices.Insert(args, 0, "./"+dir)
 		} else {
 			args = append(args, "./"+dir)

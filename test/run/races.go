@@ -26,7 +26,7 @@ func otherRacePackages(packages []goPackage) (dirs []string) {
 
 	for _, p := range packages {
 		shares := p.locks && !slices.Contains(unshared, p.dir) && !withinAny(p.dir, tools)
-		runsElsewhere := p.dir == slowest || slices.Contains(corePackages, p.dir)
+		runsElsewhere := p.dir == nodePackage || slices.Contains(corePackages, p.dir)
 		if p.hasTests && shares && !runsElsewhere {
 			dirs = append(dirs, p.dir)
 		}

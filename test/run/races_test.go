@@ -34,7 +34,7 @@ func TestChosenRacesExist(t *testing.T) {
 			}
 		}
 	}
-	f(nodeRaces, slowest)
+	f(nodeRaces, nodePackage)
 	f(slowRaces, corePackages...)
 }
 

@@ -10,6 +10,7 @@ import contextlib
 import os
 import random
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -23,6 +24,7 @@ from conftest import ROOT, eventually, needs_model
 README = (ROOT / "README.md").read_text()
 SESSION = "".join(re.findall(r"^```console\n(.*?)^```$", README, re.MULTILINE | re.DOTALL))
 COMMAND = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
+FEW_GUIDES = {"schedules", "rate-limits"}  # embedding all of them takes a minute
 FIRST_PORT = 6333
 PORT_OFFSETS = [100 * node + listener for node in range(3) for listener in range(4)]  # see tools/cluster
 
@@ -78,8 +80,12 @@ def test_readme_shows_its_program() -> None:
 @needs_model
 @pytest.mark.parametrize("installs", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_readme(installs: bool, tmp_path: Path) -> None:
-    for name in ("Makefile", "go.mod", "clients", "docs", "examples", "tools"):
+    for name in ("Makefile", "go.mod", "clients", "examples", "tools"):
         (tmp_path / name).symlink_to(ROOT / name)
+    (tmp_path / "docs/guides").mkdir(parents=True)
+    for guide in (ROOT / "docs/guides").iterdir():
+        if installs or guide.stem in FEW_GUIDES:
+            shutil.copy(guide, tmp_path / "docs/guides")
     (tmp_path / "bin").mkdir()
     (tmp_path / "bin/vectord").symlink_to(os.environ.get("CHECKED_VECTORD") or os.environ["VECTORD_BINARY"])
     port = eventually("a range of free ports", free_first_port)
