@@ -7,11 +7,12 @@ from agent_task import Start
 from agent_task import start as start
 from model_server import Call, ModelServer, Reply, Request
 from patterns import shown
-from test_langgraph_run import ORDER, PRICES, graphs, ledger, middleware, running, shopper, shopping
+from test_langgraph_run import ORDER, PRICES, graphs, ledger, middleware, pay, running, shopper, shopping
 from test_langgraph_run import model as model
 
 # isort: split
 from langchain_core.messages import AIMessage
+from langchain_core.tools import StructuredTool, ToolException
 from langchain_openai import ChatOpenAI
 
 import vectord
@@ -93,6 +94,32 @@ def test_allowed_decisions(start: Start, model: ModelServer, mode: str) -> None:
     assert results[asked["pay"].question["id"]]["denied"] is None
     assert results[asked["lookup"].question["id"]]["result"] == "It is free."
     assert not ledger.lines()
+
+
+def test_denial_goes_by_the_decision(start: Start, model: ModelServer) -> None:
+    """A hook sends the results in a later run, and in its own words. A tool's error sounds like a denial."""
+
+    def refuse(item: str) -> str:
+        """Fails."""
+        raise ToolException("User rejected the tool call for `lookup` with reason: no stock")
+
+    async def reword(state: Any, runtime: Any) -> Any:
+        if denied := [one for one in state["messages"] if one.name == "pay"]:
+            task: Any = vectord.current_task()
+            await task.sleep("pause", 0.001)
+            return {"messages": [denied[0].model_copy(update={"content": "Not allowed."})]}
+
+    wanted = [Call("pay", {"item": "tea"}), Call("lookup", {"item": "tea"})]
+    model.script = lambda r: shopping(r) if r.results else Reply(calls=wanted)
+    tools = [pay, StructuredTool.from_function(refuse, name="lookup", handle_tool_error=True)]
+    hooks = [middleware.HumanInTheLoopMiddleware({"pay": True}), middleware.before_model(reword)]
+    task = start(running(shopper(tools=tools, middleware=hooks)))
+    [name] = task.questions()
+    task.answer(name, {"type": "deny", "message": "Too dear."})
+    task.result()
+
+    results = {one.source: one.chunk for one in task.client.tasks.stream(task.id) if one.type == "tool_result"}
+    assert (results["pay"].get("denied"), "error" in results["lookup"]) == ("Too dear.", True)
 
 
 def test_delegation(client: vectord.Client, queue: str, model: ModelServer) -> None:

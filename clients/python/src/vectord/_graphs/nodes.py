@@ -110,7 +110,7 @@ class Node:
         self.calls = calls.Calls(self.run.journal, self._is_caller_in_branch)
         self.failed_tools: dict[str, list[calls.Call | None]] = {}
         """The calls of the present attempt that middleware may retry, by their identities."""
-        self.questions = Questions(self.run.task, self.run.audience, work)
+        self.questions = Questions(self.run.thread, self.run.audience, work)
         self.stream: NodeStream = NodeStream(
             self.run.thread, work, self.run.stream, parent.stream if isinstance(parent, Node) else None
         )

@@ -18,11 +18,12 @@ from typing import Any, TypedDict
 from langchain_core.messages import AIMessage, ToolMessage
 from langgraph.types import Interrupt
 
-from .. import AsyncRunningTask, Fail
+from .. import Fail
 from .._adapters import Decision, ToolCall, ask_approval, call_id, unsupported
 from .._worker.waits import Audience
 from .hooks import Work
 from .messages import calls_of, find_call, history, messages_in
+from .thread import Thread
 
 AudienceOption = Audience | Callable[[Any], Audience | None] | None
 
@@ -52,12 +53,13 @@ class Asked(TypedDict):
 class Questions:
     """The interrupts of one node, and their answers."""
 
-    def __init__(self, task: AsyncRunningTask, audience: AudienceOption, work: Work) -> None:
+    def __init__(self, thread: Thread, audience: AudienceOption, work: Work) -> None:
         self.answers: list[Any] = []
         self.changed: dict[str, ToolCall] = {}
         """The calls whose arguments a person has changed, by the provider's IDs."""
 
-        self._task = task
+        self._thread = thread
+        self._task = thread.task
         self._audience: AudienceOption = audience
         self._work = work
         self._asked: list[Asked] = []
@@ -67,7 +69,7 @@ class Questions:
         """Gets the answers to all stored interrupts. It waits for those that are missing."""
         self.answers, self.changed, self._asked, self._refused = [], {}, [], {}
 
-        journal = self._task._journal  # pyright: ignore[reportPrivateUsage]
+        journal = self._thread.journal
         while journal.has_ended(journal.full_name(self.next_step)):
             asked = await self._task.step(self.next_step, _gone, returns=Asked)
             self._asked.append(asked)
@@ -127,6 +129,9 @@ class Questions:
         decision = await ask_approval(
             self._task, name, call, choices=choices, may_edit="edit" in allowed, audience=audience
         )
+
+        if decision.type == "deny":
+            await self._thread.deny(name, call.id, decision.message or None)
 
         provider_id = review["provider_id"]
         self._refused.pop(provider_id, None)  # an earlier answer may have been invalid

@@ -13,7 +13,6 @@ stay back until the last of these hooks has run, whose node then sends them as t
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 from uuid import UUID
@@ -31,8 +30,6 @@ HARMLESS = ("HumanInTheLoop", "ModelCallLimit", "ToolCallLimit", "TodoList", "Sh
 
 AFTER_MODEL, AFTER_AGENT, BEFORE_MODEL = ".after_model", ".after_agent", ".before_model"  # end names of nodes
 EDITS_CHANNEL = "hitl_edited_tool_calls"
-
-_DENIAL = re.compile(r"User rejected the tool call for `.*?` (?:with reason: (.*))?", re.DOTALL)
 
 
 @dataclasses.dataclass
@@ -238,8 +235,8 @@ class NodeStream:
 
             if result.status != "error":
                 await stream_result(self._task, call, "result", result.content)
-            elif denial := _DENIAL.match(result.text):
-                await stream_result(self._task, call, "denied", denial[1])
+            elif call.id in self._thread.denials:
+                await stream_result(self._task, call, "denied", self._thread.denials[call.id])
             else:
                 await stream_result(self._task, call, "error", str(result.text))
 

@@ -14,10 +14,12 @@ the fork gets their writes from their results.
 from __future__ import annotations
 
 import asyncio
+import functools
 import math
 import uuid
 from typing import Any, NamedTuple
 
+import msgspec
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
 from langgraph.checkpoint.base import BaseCheckpointSaver, CheckpointTuple
@@ -30,6 +32,7 @@ from .._worker.journal.names import WITHIN
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
 MARK_CHANNEL = "vectord_step"  # which no graph has, so LangGraph ignores its writes
+DENIAL = " denies "  # in the name of a step, before the ID of a tool call
 
 Graph = Pregel[Any, Any, Any, Any]
 
@@ -106,6 +109,17 @@ class Thread:
             await self.saver.aput_writes(config, [(channel, value)], writer)
         else:  # a node has called a graph with `invoke`
             await asyncio.to_thread(self.saver.put_writes, config, [(channel, value)], writer)
+
+    @functools.cached_property
+    def denials(self) -> dict[str, str | None]:
+        """The reasons for which people have denied tool calls, by the IDs of the calls."""
+        steps = self.journal.known.by_name.values() if self.journal.known is not None else ()
+        denials = (step for step in steps if DENIAL in step.name and step.status == "completed")
+        return {step.name.rpartition(DENIAL)[2]: msgspec.json.decode(step.result) for step in denials}
+
+    async def deny(self, question: str, call_id: str, reason: str | None) -> None:
+        """Stores a denial for the node that sends the call's result, perhaps in a later run."""
+        self.denials[call_id] = await self.task.step(f"{question}{DENIAL}{call_id}", lambda: reason)
 
     async def _resume(self, head: CheckpointTuple, newest: CheckpointTuple) -> RunnableConfig:
         """Goes back from the run's newest checkpoint to the last superstep that the task remembers."""
