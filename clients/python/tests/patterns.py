@@ -2,7 +2,8 @@
 
 A pattern is one documented way to use a framework. It runs plainly first. Then it runs as a task,
 with a fault at each paid call: of the model, or of `pay`. Its result, its paid calls, its questions
-and what readers of its stream keep must not depend on the fault.
+and what readers of its stream keep must not depend on the fault. In `faults`, paid calls also have
+random delays, which PATTERN_SEED repeats. A hook that calls `pay` is counted like a tool.
 
     @pattern(script)
     async def lookup(task: vectord.AsyncRunningTask | None) -> str: ...
@@ -26,6 +27,7 @@ import importlib
 import inspect
 import json
 import os
+import random
 import signal
 import subprocess
 import sys
@@ -35,7 +37,7 @@ import traceback
 import urllib.request
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, NoReturn
 
 import pytest
 from conftest import GIVE_UP_SECONDS, eventually
@@ -44,6 +46,8 @@ from model_server import Hold, ModelServer, Reply, Request
 import vectord
 from vectord._worker import async_task, sync_task
 from vectord._worker.journal import Journal
+
+DELAY_SECONDS_MAX = 0.03
 
 Function = Callable[[Any], Awaitable[Any] | Any]
 Script = Callable[[Request], Reply]
@@ -95,7 +99,7 @@ def change() -> str:
 def pay(what: str, *, may_fail: bool = False) -> str:
     """Stands for an effect, and returns its argument. It may block, so use `apay` in an event loop.
 
-    With `may_fail`, it also raises errors, which the adapter must retry without the model's notice.
+    With `may_fail`, it also raises errors, for which the pattern must ask for retries.
     """
     body = json.dumps({"model": "pay", "input": what, "may_fail": may_fail}).encode()
     with urllib.request.urlopen(f"{model_url()}/pay", body, timeout=GIVE_UP_SECONDS):
@@ -106,6 +110,11 @@ async def apay(what: str, *, may_fail: bool = False) -> str:
     return await asyncio.to_thread(pay, what, may_fail=may_fail)
 
 
+def pay_and_fail(what: str) -> NoReturn:
+    """Stands for a tool with an ordinary bug after its effect."""
+    raise KeyError(pay(what))
+
+
 # The test's side.
 
 Point = tuple[str, int]
@@ -113,12 +122,15 @@ Point = tuple[str, int]
 
 
 class Fault(NamedTuple):
-    kind: Literal["none", "error", "wait", "kill"] = "none"
-    """After an error, the step is retried at once. With "wait", the function is replayed first."""
+    kind: Literal["none", "error", "wait", "cut", "kill"] = "none"
+    """After an error, the step is retried at once. With "wait", the function is replayed first. "cut"
+    ends a stream of the model without its last chunk."""
     point: Point | None = None
     """None: all points, which is not for a kill."""
     change: str = ""
     """The code that runs after a kill."""
+    seed: int = 0
+    """Of the delays of paid calls. 0: none."""
 
 
 @dataclasses.dataclass
@@ -141,11 +153,14 @@ class _Cashier:
         self.paid = collections.Counter[str]()
         self.hold: Hold | None = None  # from the fault's point until the kill
         self._failed: set[Point] = set()
+        self._random = random.Random(fault.seed)
 
     def reply(self, request: Request) -> Reply:
         is_effect = request.path.endswith("/pay")
         reply = Reply() if is_effect else self._script(request)
         call = f"pay {request.prompt}" if is_effect else _describe(request)
+        if self._fault.seed:  # so that parallel calls end in any order
+            time.sleep(self._random.uniform(0, DELAY_SECONDS_MAX))
 
         with self._lock:
             point = call, self.paid[call]
@@ -162,6 +177,9 @@ class _Cashier:
             if is_due and may_fail and self._fault.kind in ("error", "wait"):
                 self._failed.add(point)
                 return Reply(status=500)
+            if is_due and may_fail and self._fault.kind == "cut" and request.body.get("stream"):
+                self._failed.add(point)
+                return Reply("Half a", broken="quietly")
 
             self.paid[call] += 1
             return reply
@@ -205,20 +223,27 @@ class Check:
         """Lets every call fail once, and replays the function after each failure. It is quick."""
         self._compare(self.plain(pattern), self.as_task(pattern, Fault("wait")), "with waits")
 
-    def faults(self, pattern: Pattern) -> None:
-        """Tries each fault at each point."""
+    def cuts(self, pattern: Pattern) -> None:
+        """Cuts every stream of the model once. It is quick."""
+        self._compare(self.plain(pattern), self.as_task(pattern, Fault("cut")), "with cut streams")
+
+    def faults(self, pattern: Pattern, *, cut: bool = False) -> None:
+        """Tries each fault at each point, and with `cut` also cut streams."""
+        cuts = [Fault("cut")] if cut else []
         plain, calm = self.plain(pattern), self.as_task(pattern, Fault())
         self._compare(plain, calm, "without a fault")
 
         points = [(call, n) for call, count in plain.paid.items() for n in range(count)]
-        for fault in [Fault("error"), Fault("wait"), *(Fault("kill", point) for point in points)]:
+        seed = int(os.environ.get("PATTERN_SEED") or random.randrange(1, 1 << 32))
+        for fault in [Fault("error"), Fault("wait"), *cuts, *(Fault("kill", point) for point in points)]:
+            fault = fault._replace(seed=seed)
             got = self.as_task(pattern, fault)
             self._compare(plain, got, fault)
             assert (got.questions, got.shown) == (calm.questions, calm.shown), fault
 
         for name in pattern.changes:
             new = self.plain(pattern, name)
-            for fault in (Fault("kill", point, name) for point in points):
+            for fault in (Fault("kill", point, name, seed) for point in points):
                 got = self.as_task(pattern, fault)
                 assert got.parked or got.result in (plain.result, new.result), fault
                 assert not (twice := got.paid - (plain.paid | new.paid)), f"{fault}: paid too often: {twice}"
