@@ -101,6 +101,7 @@ type NewStep struct {
 	// be stored first. A rerun of this step repeats it, too.
 	Within string `json:"within,omitempty"`
 
+	StepPlace
 	StepTry
 
 	SleepMS int64    `json:"sleep_ms,omitzero"`
@@ -123,6 +124,23 @@ type NewStep struct {
 	// Type is a note for the worker's library, which the server only stores: how to decode Result,
 	// or which Question was asked.
 	Type string `json:"type,omitempty"`
+}
+
+// StepPlace says where the function was when it reached a step. The server only stores it. A
+// worker's library reads it to replay the steps in their first order, and to notice changed code.
+type StepPlace struct {
+	// After names the latest outcome that the function had got; empty: none.
+	After string `json:"after,omitempty"`
+	// Beside names the first step of the parallel group that this step has joined. It is empty if the
+	// function was waiting for no other step.
+	Beside string `json:"beside,omitempty"`
+	// Signature has digests of the step's function and of its input.
+	Signature string `json:"signature,omitempty"`
+}
+
+func (p *StepPlace) check() error {
+	return cmp.Or(CheckText("after", p.After, MaxNameBytes), CheckText("beside", p.Beside, MaxNameBytes),
+		CheckText("signature", p.Signature, MaxNameBytes))
 }
 
 // StepTry reports one try of a function step. The zero value says that it has returned null.
@@ -192,7 +210,7 @@ func (s *NewStep) Check() error {
 			return err
 		}
 	}
-	return cmp.Or(s.StepTry.check(),
+	return cmp.Or(s.StepTry.check(), s.StepPlace.check(),
 		checkLabels("handles", s.Handles, MaxSteps),
 		checkLabels("race", s.Race, MaxRaceSteps),
 		checkLabels("choices", s.Choices, MaxChoices),
@@ -273,9 +291,15 @@ type Step struct {
 	Type        string          `json:"type,omitempty"`
 	Error       *TaskError      `json:"error,omitempty"`   // of a function that has not ended: that of its last try
 	Failures    int             `json:"failures,omitzero"` // StepFunction: tries that have failed
-	// HandledBy is the number of the first step that has had it in Handles; 0: none has. So a replay
-	// can raise errors in the order in which the function has first seen them.
+	// HandledBy is the number of the first step that has had it in Handles; 0: none has.
 	HandledBy int `json:"handled_by,omitzero"`
+
+	StepPlace
+	Version string `json:"version,omitempty"` // of the agent that has last stored the step
+	// Order sorts the ended steps as the function gets their outcomes. EndedAt and then Number decide
+	// between equal ones. A wait that ends during an attempt follows the function steps of that attempt.
+	// It is 0 for the steps that the first release has ended.
+	Order int64 `json:"order,omitzero"`
 
 	TaskID      TaskID          `json:"task_id,omitzero"`       // StepTask
 	Queue       string          `json:"queue,omitempty"`        // StepTask: of the child
@@ -298,6 +322,9 @@ type StepList struct {
 	Known []StepRange
 	// WithoutResults leaves out results, inputs, and questions of more than MaxStepInputBytes.
 	WithoutResults bool
+	// Attempt is that of the agent which replays the steps; 0: the reader does not. A wait that has
+	// ended during this attempt is then listed as waiting, because its turn is in the next one.
+	Attempt int
 }
 
 // StepRange stands for the steps with the numbers From to To, including both.
@@ -305,7 +332,8 @@ type StepRange struct{ From, To int }
 
 // Check returns an error unless the selection is valid. The error names the field and the value.
 func (l *StepList) Check() error {
-	err := cmp.Or(CheckRange("after", l.After, 0, MaxSteps), CheckRange("number of ranges in known", len(l.Known), 0, MaxKnownRanges))
+	err := cmp.Or(CheckRange("after", l.After, 0, MaxSteps), checkAttempt(l.Attempt),
+		CheckRange("number of ranges in known", len(l.Known), 0, MaxKnownRanges))
 	for i, last := 0, 0; i < len(l.Known) && err == nil; i++ {
 		r := l.Known[i]
 		if r.From <= last || r.To < r.From || r.To > MaxSteps {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 )
 
@@ -146,6 +147,7 @@ func (s *Step) checkExported() error {
 		CheckText("queue", s.Queue, MaxNameBytes), CheckText("topic", s.Topic, MaxNameBytes), checkAudience(s.Audience),
 		CheckText("answered_by", s.AnsweredBy, MaxSenderBytes), CheckText("claimed_by", s.ClaimedBy, MaxSenderBytes),
 		CheckText("within", s.Within, MaxNameBytes), s.Details.check(s.Choices),
+		s.StepPlace.check(), CheckText("version", s.Version, MaxNameBytes), CheckRange("order", s.Order, 0, math.MaxInt64),
 		CheckText("fairness_key", s.FairnessKey, MaxNameBytes), checkLabels("choices", s.Choices, MaxChoices), checkLabels("race", s.Race, MaxRaceSteps))
 }
 

@@ -19,6 +19,9 @@ func (c tasks) Steps(ctx context.Context, id api.TaskID, l api.StepList) (steps 
 	}
 	var page rest.Steps
 	query := fmt.Sprintf("?after=%d&with_result=%t&known=%s", l.After, !l.WithoutResults, rest.FormatStepRanges(l.Known))
+	if l.Attempt != 0 {
+		query += fmt.Sprintf("&attempt=%d", l.Attempt)
+	}
 	err = c.get(ctx, taskPath(id, "/steps"+query), &page)
 	if page.NextAfter != nil {
 		next = *page.NextAfter

@@ -117,8 +117,11 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		if err = r.End(); err == nil {
 			value = x.grant(make([]api.Task, 0, len(g.Leases)), &g)
 		}
-	case commands.CommandCalls:
+	case commands.CommandCalls, commands.CommandPlacedCalls:
 		calls := commands.ReadCalls(r)
+		if kind == commands.CommandPlacedCalls {
+			commands.ReadPlaces(r, calls)
+		}
 		if err = r.End(); err == nil {
 			value, err = x.calls(calls)
 		}

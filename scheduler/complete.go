@@ -9,6 +9,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/effect"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 )
 
@@ -173,6 +174,7 @@ func (s *Scheduler) prepareCall(ctx context.Context, c *api.TaskCall) (_ command
 // prepareHeartbeat adds the leader's decisions to the steps of a heartbeat.
 func (s *Scheduler) prepareHeartbeat(ctx context.Context, c *api.TaskCall) (p commands.Call, err error) {
 	p.TaskCall = *c
+	p.Placed = len(c.Steps) > 0 && s.hasVersion(logversion.Second)
 	if p.Submits, err = s.prepareChildren(ctx, c); err != nil {
 		return p, err
 	}

@@ -105,6 +105,7 @@ func (x *tx) forgetAnswers(t *task, j journal.Writer, names []string) error {
 		}
 		if exists(step) && step.Kind == api.StepQuestion && step.Status.Ended() {
 			j.Void(t.Work, step)
+			t.reorder()
 			forgotten = true
 		}
 	}

@@ -124,9 +124,10 @@ func (x *tx) resetStep(t *task, step *journal.Step) {
 	j := x.journal(t)
 	t.Work.StepBytes -= step.ResultBytes
 	t.Work.Epoch++
+	t.reorder()
 	j.Erase(step)
 	step.Status, step.StartedAt, step.EndedAt, step.Until = api.StepWaiting, api.Timestamp(x.now), 0, 0
-	step.Failures, step.Delays, step.HandledBy, step.Erased = 0, 0, 0, false
+	step.Failures, step.Delays, step.HandledBy, step.Order, step.Erased = 0, 0, 0, 0, false
 	j.Put(step)
 }
 
@@ -137,6 +138,7 @@ func (x *tx) restartWork(t *task) error {
 		return nil
 	}
 	w.Epoch++
+	t.reorder()
 	w.DelayedSince, w.Forgotten, w.RunCancelled, w.Begun, t.shown = 0, 0, false, false, w.Stream.Last
 	return x.reopenParentStep(t)
 }
@@ -154,9 +156,10 @@ func (x *tx) reopenParentStep(t *task) error {
 		}
 		x.load(parent)
 		parent.Work.Epoch++
+		parent.reorder()
 		x.save(parent)
 	}
-	step.Status, step.EndedAt, step.Error = api.StepWaiting, 0, nil
+	step.Status, step.EndedAt, step.Order, step.Error = api.StepWaiting, 0, 0, nil
 	j.Put(step)
 	return nil
 }
@@ -215,6 +218,7 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 		err = x.removeSteps(t, steps)
 	case steps[0].Kind == api.StepTask:
 		x.journal(t).Void(w, steps[0])
+		t.reorder()
 	default:
 		x.resetStep(t, steps[0])
 		err = x.toStream(t, func() error { return x.journal(t).Discard(w, c.Step, false, t.Attempt, x.now) })

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/scheduler/internal/affinity"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/journal"
@@ -42,6 +43,11 @@ func (s tasksAPI) Restore(ctx context.Context, tasks []api.ExportedTask) (api.Re
 	slices.SortStableFunc(tasks, func(a, b api.ExportedTask) int { return cmp.Compare(a.Position, b.Position) })
 	if err := s.makeVectors(ctx, tasks); err != nil {
 		return api.RestoredTasks{}, err
+	}
+	if !s.hasVersion(logversion.Second) {
+		for i := range tasks {
+			tasks[i] = withoutPlaces(tasks[i])
+		}
 	}
 	value, err := s.propose(ctx, commands.EncodeRestore(tasks))
 	out, _ := value.(api.RestoredTasks)

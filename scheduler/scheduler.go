@@ -133,7 +133,10 @@ type Options struct {
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
-	Metrics    prometheus.Registerer // nil: none
+	// Version returns the active version of the log, see package logversion. Applying a command must
+	// not depend on it. nil: the newest.
+	Version func() uint32
+	Metrics prometheus.Registerer // nil: none
 }
 
 // Scheduler validates requests, proposes them to its log as commands, and reads the state. Any
@@ -294,6 +297,11 @@ func Grows(command []byte) bool { return commands.Grows(command) }
 
 // ChangesReserved reports whether a command may change a reserved state.
 func ChangesReserved(command []byte) bool { return commands.ChangesReserved(command) }
+
+// hasVersion reports whether the log accepts the commands of a version.
+func (s *Scheduler) hasVersion(version uint32) bool {
+	return s.o.Version == nil || s.o.Version() >= version
+}
 
 // VersionOf returns the version that a command needs, see package logversion.
 func VersionOf(command []byte) byte { return commands.Kind(command[0]).Version() }

@@ -115,6 +115,7 @@ func (s tasksAPI) Steps(ctx context.Context, id api.TaskID, l api.StepList) (ste
 			continue
 		}
 
+		hideEnd(step, l.Attempt)
 		size, err := j.fill(ctx, step, !l.WithoutResults, now)
 		if err != nil {
 			return nil, 0, err
@@ -149,6 +150,9 @@ func (r *recorded) fill(ctx context.Context, step *journal.Step, withResult bool
 
 	if step.Status == api.StepRunning && step.Attempt != r.running { // the try was interrupted
 		step.Status = api.StepWaiting
+	}
+	if step.Attempt <= r.Reordered { // see task.reorder
+		step.Beside = ""
 	}
 	if step.Kind == api.StepFunction && step.Until <= now { // its backoff is over
 		step.Until = 0
@@ -302,6 +306,9 @@ func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) 
 		return out, err
 	}
 
+	if c.Placed {
+		t.beginOrdering()
+	}
 	for i := range c.Steps {
 		n := &c.Steps[i]
 		var child *commands.Submit
@@ -309,7 +316,7 @@ func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) 
 			child = &c.Submits[len(out.Tasks)] // both have one item for each child
 		}
 
-		step, err := x.storeStep(t, j, n, stored[n.Name], child)
+		step, err := x.storeStep(t, j, n, stored[n.Name], child, c.Placed)
 		if err != nil {
 			return out, err
 		}
@@ -437,13 +444,18 @@ func (t *task) checkResult(result []byte) error {
 
 // storeStep stores a step that checkRecord has accepted, and returns it. step is the existing step
 // with its name, or nil.
-func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.Step, child *commands.Submit) (*journal.Step, error) {
+func (x *tx) storeStep(t *task, j journal.Writer, n *api.NewStep, step *journal.Step, child *commands.Submit,
+	placed bool,
+) (*journal.Step, error) {
 	isNew := step == nil
 	if isNew {
 		step = x.newStep(t, j, n)
 	}
 
 	kind := n.Kind()
+	if placed && (isNew || kind == api.StepFunction && !step.Status.Ended()) {
+		x.place(t, step, n.StepPlace)
+	}
 	if kind == api.StepFunction {
 		return step, x.storeTry(t, j, n, step)
 	}

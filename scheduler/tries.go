@@ -44,6 +44,7 @@ func (x *tx) storeTry(t *task, j journal.Writer, n *api.NewStep, step *journal.S
 	} else {
 		x.progressed(t)
 		w.StepBytes, w.Forgotten = w.StepBytes+len(n.Result), 0
+		step.Order = t.nextOrder(step.Kind)
 		j.End(step, x.now, n.Result, n.Error)
 		if t.Failure != nil && t.Failure.Step == step.Name {
 			t.Failure = nil

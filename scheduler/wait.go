@@ -247,6 +247,7 @@ func (w *wait) link() (state commands.Wait, runAt int64) {
 
 // end ends an open step, and the race that it wins.
 func (w *wait) end(step *journal.Step, result []byte, failure *api.TaskError) error {
+	step.Order = w.t.nextOrder(step.Kind)
 	w.j.End(step, w.x.now, result, failure)
 	w.closed(step)
 	return w.decide(step)
@@ -276,6 +277,7 @@ func (w *wait) decide(winner *journal.Step) error {
 	}
 	race = cmp.Or(w.byName[race.Name], race)
 	name, _ := json.Marshal(winner.Name) // cannot fail: it is a text
+	race.Order = w.t.nextOrder(race.Kind)
 	w.j.End(race, w.x.now, name, nil)
 	w.endedNow, w.decided = true, true
 	for _, name := range race.Race {
@@ -287,6 +289,7 @@ func (w *wait) decide(winner *journal.Step) error {
 		}
 		if exists(loser) && !loser.Status.Ended() && loser.Kind != api.StepTask {
 			loser.Status, loser.EndedAt = api.StepCancelled, api.Timestamp(w.x.now)
+			loser.Order = race.Order
 			w.j.Put(loser)
 			w.closed(loser)
 		}
@@ -406,8 +409,9 @@ func (x *tx) childEnded(child *task) error {
 	}
 	parent := x.s.tasks[child.Work.Parent]
 	if parent == nil || !parent.suspended() { // its next wait decides the races
+		step.Order, err = x.orderOfChild(child.Work.Parent)
 		j.End(step, x.now, result, failure)
-		return nil
+		return err
 	}
 	w, awaited := x.waitOf(parent), step.AwaitedBy == parent.Attempt
 	if err := w.end(step, result, failure); err != nil {

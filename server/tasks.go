@@ -318,7 +318,11 @@ func (a *tasksAPI) getSteps(r *request, id api.TaskID) error {
 	if err != nil {
 		return err
 	}
-	l := api.StepList{After: int(after), WithoutResults: !withResult && r.http.QueryArgs().Has("with_result")}
+	attempt, err := r.params.integer("attempt", 0, api.MaxAttemptNumber, 0)
+	if err != nil {
+		return err
+	}
+	l := api.StepList{After: int(after), Attempt: int(attempt), WithoutResults: !withResult && r.http.QueryArgs().Has("with_result")}
 	if known := r.http.QueryArgs().Peek("known"); len(known) > 0 {
 		var ok bool
 		if l.Known, ok = rest.ParseStepRanges(string(known)); !ok {

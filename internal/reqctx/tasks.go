@@ -130,7 +130,8 @@ func TaskBytes(t *api.Task) int {
 // StepBytes returns the approximate memory that a step takes without its result.
 func StepBytes(s *api.Step) int {
 	const fixedBytes = 256
-	texts := len(s.Name) + len(s.Within) + len(s.Type) + len(s.FairnessKey)
+	texts := len(s.Name) + len(s.Within) + len(s.Type) + len(s.FairnessKey) +
+		len(s.After) + len(s.Beside) + len(s.Signature) + len(s.Version)
 	lists := api.MaxNameBytes*(len(s.Choices)+len(s.Race)) + detailsBytes(s.Details)
 	return fixedBytes + texts + lists + errorBytes(s.Error)
 }

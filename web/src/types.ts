@@ -804,6 +804,16 @@ export type Step = {
     until?: string;
     /** The function step whose function has begun this step. */
     within?: string;
+    /** The latest outcome that the function had got when it reached this step. */
+    after?: string;
+    /** The first step of the parallel group that this step has joined. */
+    beside?: string;
+    /** Digests of the step's function and of its input. */
+    signature?: string;
+    /** Of the agent that has last stored the step. */
+    version?: string;
+    /** Sorts ended steps as the function gets their outcomes; ended_at and number decide between equal ones. */
+    order?: number;
     choices?: string[];
     details?: {[key: string]: {[key: string]: 'string' | 'object'}};
     /** Of a question. Absent: staff. */

@@ -402,6 +402,16 @@ export type Step = {
     until?: Date;
     /** The function step whose function has begun this step. */
     within?: string;
+    /** The latest outcome that the function had got when it reached this step. */
+    after?: string;
+    /** The first step of the parallel group that this step has joined. */
+    beside?: string;
+    /** Digests of the step's function and of its input. */
+    signature?: string;
+    /** Of the agent that has last stored the step. */
+    version?: string;
+    /** Sorts ended steps as the function gets their outcomes; ended_at and number decide between equal ones. */
+    order?: number;
     choices?: string[];
     /** The fields that an answer may add to each choice, with their types. Such an answer is an object whose type is the choice. */
     details?: {

@@ -16,8 +16,8 @@ import (
 
 // TaskOptions configure a scheduler, with its schedules and its webhooks.
 type TaskOptions struct {
-	// The function Open sets Now, Jump, Replicated, Admit, MemoryShort and Observer. If Points is
-	// nil, completed tasks write to the collections of this replica.
+	// The function Open sets Now, Jump, Replicated, Admit, MemoryShort, Version and Observer. If
+	// Points is nil, completed tasks write to the collections of this replica.
 	scheduler.Options
 	Team        string              // empty: the tasks are those of the whole cluster
 	AllowedURLs func(*url.URL) bool // see webhook.Options
@@ -39,6 +39,7 @@ func (r *Replica) openTasks(o *Options) (err error) {
 		Logger: tasks.Logger, Metrics: metrics})
 	tasks.Observer = taskObserver{r, o.Tasks.Follow}
 	tasks.Admit = func() error { return r.DB.AdmitTasks() }
+	tasks.Version = func() uint32 { return r.DB.Version() }
 	tasks.MemoryShort = func() bool { return r.DB.FullOfTasks() }
 
 	// The DB would limit the heap only after the tasks are loaded.

@@ -57,10 +57,16 @@ const (
 	CommandRestore         Kind = 32
 	CommandRestoreExamples Kind = 33
 	CommandFailUntaken     Kind = 34
+	CommandPlacedCalls     Kind = 35
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
-func (Kind) Version() byte { return logversion.First }
+func (k Kind) Version() byte {
+	if k >= CommandPlacedCalls {
+		return logversion.Second
+	}
+	return logversion.First
+}
 
 // completeWithOutbox replaces CallComplete in a command if the completion has outbox messages.
 const completeWithOutbox api.TaskCallKind = 0x81
@@ -203,11 +209,20 @@ type Call struct {
 	api.TaskCall
 	Writes  logentry.EffectWrites // without Memories and Release, which stay with the proposer
 	Submits Graph                 // follow-up tasks; for a heartbeat, one Submit for each child among its steps
+	// Placed says that the steps of a heartbeat are stored with their places, and that the task
+	// numbers its outcomes from now on. That needs logversion.Second.
+	Placed bool
 }
 
 // AppendCalls appends a command with the calls.
 func AppendCalls(dst []byte, calls []Call) []byte {
-	dst = append(dst, byte(CommandCalls))
+	if slices.ContainsFunc(calls, func(c Call) bool { return c.Placed }) {
+		return appendPlaces(appendCalls(append(dst, byte(CommandPlacedCalls)), calls), calls)
+	}
+	return appendCalls(append(dst, byte(CommandCalls)), calls)
+}
+
+func appendCalls(dst []byte, calls []Call) []byte {
 	dst = binary.AppendUvarint(dst, len(calls))
 	for i := range calls {
 		c := &calls[i]

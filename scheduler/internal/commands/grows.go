@@ -29,7 +29,7 @@ func Grows(command []byte) bool {
 		return slices.ContainsFunc(ReadWriteStates(r), func(c StateChange) bool {
 			return !c.Delete && !strings.HasPrefix(c.Key, reservedPrefix)
 		})
-	case CommandCalls, CommandGiveInput:
+	case CommandCalls, CommandPlacedCalls, CommandGiveInput:
 		return len(command) > smallCommandBytes
 	}
 	return false

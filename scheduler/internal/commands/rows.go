@@ -32,8 +32,11 @@ const (
 // RowVersion is the first byte of binary rows.
 const RowVersion = 1
 
-// workVersion replaces RowVersion in a header that has a Work.
-const workVersion = 3
+// These replace RowVersion in a header that has a Work.
+const (
+	workVersion  = 3
+	orderVersion = 4 // its LastOrder is not 0
+)
 
 // Header is the part of a task that changes. Its times are in milliseconds since the Unix epoch.
 type Header struct {
@@ -149,6 +152,9 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 	version := byte(RowVersion)
 	if h.Work != nil {
 		version = workVersion
+		if h.Work.LastOrder != 0 {
+			version = orderVersion
+		}
 	}
 	dst = append(dst, version, byte(h.Status))
 	dst = binary.AppendUvarint(dst, queue)
@@ -164,6 +170,9 @@ func AppendHeader(dst []byte, queue uint32, seq uint64, h *Header) []byte {
 	dst = AppendFailure(dst, h.Failure)
 	if h.Work != nil {
 		dst = h.Work.append(dst)
+	}
+	if version == orderVersion {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, h.Work.LastOrder), h.Work.Reordered)
 	}
 	if len(h.Earlier) == 0 { // most tasks
 		return dst
@@ -221,8 +230,9 @@ func ReadFailure(r *binary.Reader) *api.TaskError {
 func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	r := binary.Reader{Rest: b}
 	version := r.Byte()
-	if version != RowVersion && version != workVersion {
-		return 0, 0, h, fmt.Errorf("task of version %d, this program reads versions %d and %d", version, RowVersion, workVersion)
+	if version != RowVersion && version != workVersion && version != orderVersion {
+		return 0, 0, h, fmt.Errorf("task of version %d, this program reads versions %d, %d and %d",
+			version, RowVersion, workVersion, orderVersion)
 	}
 	h.Status = api.TaskStatus(r.Byte())
 	queue, seq = r.Uvarint32(), r.Uvarint()
@@ -233,8 +243,11 @@ func DecodeHeader(b []byte) (queue uint32, seq uint64, h Header, err error) {
 	h.Agent, h.Preferred = r.String(), r.String()
 	h.Progress, h.InputRequest, h.InputAnswer, h.Result = r.Bytes(), r.Bytes(), r.Bytes(), r.Bytes()
 	h.Failure = ReadFailure(&r)
-	if version == workVersion {
+	if version != RowVersion {
 		h.Work = readWork(&r)
+	}
+	if version == orderVersion {
+		h.Work.LastOrder, h.Work.Reordered = r.Int64(), r.Int()
 	}
 	if len(r.Rest) > 0 {
 		for range r.Count(earlierBytesMin) {

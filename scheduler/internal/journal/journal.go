@@ -104,17 +104,27 @@ func (s *Step) numbers() [9]*int {
 	return [...]*int{&s.Attempt, &s.InputBytes, &s.ResultBytes, &s.Failures, &s.AwaitedBy, &s.InRace, &s.Delays, &s.Message, &s.HandledBy}
 }
 
-func (s *Step) flags(nested *bool) []*bool { return []*bool{&s.Void, &s.Erased, &s.Admitted, nested} }
+func (s *Step) flags(nested, placed *bool) []*bool {
+	return []*bool{&s.Void, &s.Erased, &s.Admitted, nested, placed}
+}
+
+// isPlaced reports whether the step has any of the fields that the first release did not store.
+func (s *Step) isPlaced() bool {
+	return s.StepPlace != api.StepPlace{} || s.Version != "" || s.Order != 0
+}
 
 // Step returns the step with a number, or nil if there is none.
 func (r Reader) Step(number int) (*Step, error) {
 	s := &Step{Step: api.Step{Number: number}}
 	ok, err := r.read(r.numbered(kindStep, uint64(number)), func(in *binary.Reader) {
 		s.Name, s.Kind, s.Status, s.Type = in.String(), api.StepKind(in.String()), api.StepStatus(in.String()), in.String()
-		var nested bool
-		commands.ReadFlags(in, s.flags(&nested)...)
+		var nested, placed bool
+		commands.ReadFlags(in, s.flags(&nested, &placed)...)
 		if nested {
 			s.Within = in.String()
+		}
+		if placed {
+			s.StepPlace, s.Version, s.Order = commands.ReadPlace(in), in.String(), in.Int64()
 		}
 		for _, n := range s.numbers() {
 			*n = in.Int()
@@ -184,10 +194,13 @@ func (w Writer) Add(work *commands.Work, s *Step, input []byte) {
 // Put writes a step.
 func (w Writer) Put(s *Step) {
 	row := binary.AppendBytes(binary.AppendBytes(binary.AppendBytes(nil, s.Name), s.Kind), s.Status)
-	nested := s.Within != ""
-	row = commands.AppendFlags(binary.AppendBytes(row, s.Type), s.flags(&nested)...)
+	nested, placed := s.Within != "", s.isPlaced()
+	row = commands.AppendFlags(binary.AppendBytes(row, s.Type), s.flags(&nested, &placed)...)
 	if nested {
 		row = binary.AppendBytes(row, s.Within)
+	}
+	if placed {
+		row = binary.AppendUvarint(binary.AppendBytes(commands.AppendPlace(row, &s.StepPlace), s.Version), s.Order)
 	}
 	for _, n := range s.numbers() {
 		row = binary.AppendUvarint(row, *n)

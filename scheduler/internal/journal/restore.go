@@ -46,6 +46,9 @@ func (w Writer) Restore(work *commands.Work, e *api.ExportedTask) error {
 
 func (w Writer) restoreStep(work *commands.Work, s *Step) error {
 	work.Steps = s.Number - 1
+	if s.isPlaced() {
+		work.LastOrder = 1 // the next attempt begins with higher orders than all earlier ones
+	}
 	work.Undoable = work.Undoable || s.Kind == api.StepFunction || s.Kind == api.StepTask
 	if s.Kind == api.StepQuestion {
 		s.Input = s.Question

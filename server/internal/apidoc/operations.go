@@ -218,7 +218,7 @@ var operations = map[string]operation{
 	"POST /tasks/{task}/reassign":   {tag: tagTasks, summary: "Give a task to another agent without counting the attempt; the queue learns from it", params: settingParams, body: "Reassign", result: "Task"},
 	"GET /tasks/{task}/result":      {tag: tagTasks, summary: "Result of a task; can wait for it", params: "wait_ms", result: "TaskResult"},
 	"GET /tasks/{task}/events":      {tag: tagTasks, summary: "Stream the events of a task until it ends", params: "last_event_id", bare: eventContentType},
-	"GET /tasks/{task}/steps":       {tag: tagTasks, summary: "A page of the steps of a task", params: "after_step known_steps with_result", result: "Steps"},
+	"GET /tasks/{task}/steps":       {tag: tagTasks, summary: "A page of the steps of a task", params: "after_step known_steps replaying_attempt with_result", result: "Steps"},
 	"GET /tasks/{task}/stream":      {tag: tagTasks, summary: "The chunks that a task streams, from the first one until the task ends", params: "after_chunk last_event_id", result: "StreamEvent", bare: eventContentType},
 	"GET /tasks/{task}/logs":        {tag: tagTasks, summary: "The newest log lines of a task", result: "Logs"},
 	"GET /tasks/{task}/run":         {tag: tagTasks, summary: "The run to which a task belongs; can wait for its end", params: "wait_ms", result: "Run"},
