@@ -63,6 +63,12 @@ class ChildOptions(_Options, total=False):
 
     queue: str
     """Another queue than that of the parent."""
+    ignore: Sequence[str]
+    """The fields of the payload that may differ from run to run, or "*" for all."""
+    renamed_from: str
+    """The name that earlier code has given this child."""
+    new: bool
+    """The child is submitted even if an earlier one with the same type and payload is unreached."""
 
 
 class NewTask(TaskOptions, total=False):

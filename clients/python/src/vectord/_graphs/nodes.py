@@ -83,7 +83,7 @@ async def execute(work: Work) -> Any:
 
     try:
         node = Node(parent, work)
-        with node.run.journal.steps_of_adapter():
+        with node.run.journal.steps_of_adapter(may_be_skipped=True):
             return await node.execute()
     except (errors.Suspended, errors.Stopped) as e:
         raise Paused(e) from None

@@ -20,6 +20,7 @@ from langgraph.types import Interrupt
 
 from .. import Fail
 from .._adapters import Decision, ToolCall, ask_approval, call_id, unsupported
+from .._worker.policy import UNCHECKED
 from .._worker.waits import Audience
 from .hooks import Work
 from .messages import calls_of, find_call, history, messages_in
@@ -71,7 +72,7 @@ class Questions:
 
         journal = self._thread.journal
         while journal.has_ended(journal.full_name(self.next_step)):
-            asked = await self._task.step(self.next_step, _gone, returns=Asked)
+            asked = await self._task.step(self.next_step, _gone, returns=Asked, policy=UNCHECKED)
             self._asked.append(asked)
             self.answers[asked["position"] :] = [await self._ask(f"question {len(self._asked)}", asked)]
 
@@ -110,7 +111,7 @@ class Questions:
         return f"interrupt {len(self._asked) + 1}"
 
     async def _store(self, asked: Asked) -> None:
-        await self._task.step(self.next_step, lambda: asked, returns=Asked)
+        await self._task.step(self.next_step, lambda: asked, returns=Asked, policy=UNCHECKED)
 
     async def _ask(self, name: str, asked: Asked) -> Any:
         if not asked["reviews"]:

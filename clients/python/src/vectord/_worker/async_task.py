@@ -16,10 +16,13 @@ from .._options import ChildOptions
 from . import callers, inputs, outcomes
 from .awaiting import Calls, Pending
 from .cache import Stored
+from .decoders import result_decoder
 from .journal import Journal, is_cleaning_up
 from .journal.output import ChunkType
 from .journal.state import Step
+from .journal.turns import Operation
 from .outcomes import Outcome
+from .pauses import follow_async
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
 from .task import (
@@ -30,7 +33,7 @@ from .task import (
     StepCall,
     timeout_error,
 )
-from .waiter import Failed, Open, child_of
+from .waiter import Ended, NewChild, Open, child_of
 from .waits import Ask, Audience, Child, Details, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
@@ -151,28 +154,33 @@ class AsyncRunningTask(BaseTask):
         if journal.in_plain_step():
             return await _resolved(function(*args, **kwargs))
 
-        name = journal.full_name(name)
-        if callable(function):  # otherwise `_begin` refuses it
-            await self._pause_before(name)
+        loop = asyncio.get_running_loop()
+        operation, signature = self._reach(name, function, args, kwargs, policy)
+        with operation:
+            decode, shown = result_decoder(function, returns), None
+            if operation.key is None and not journal.is_marked(operation.name):
+                shown = inputs.describe(function, args, kwargs)
+                await follow_async(journal.until_beginning(operation, signature, shown, loop))
+
             await self._cancel_orphans()
-        if (marked := journal.begin_marked(name)) is not None:
-            await self._await_cancellation(*marked)
+            if (marked := journal.begin_marked(operation.name)) is not None:
+                operation.turns.step_aside(operation)
+                await self._await_cancellation(*marked)
 
-        step, decode = self._begin(name, function, returns, policy)
-        if isinstance(step, Stored):
-            if not step.ended:
-                await self._suspend(Open([name]))
-            for pause in self._pauses_for(step):
-                await asyncio.sleep(pause)
-            return journal.outcome(step, decode)
+            step = self._begin(operation, signature, shown, policy)
+            if isinstance(step, Stored):
+                if not step.ended:
+                    await self._suspend(operation, Open([step.name]))
+                await follow_async(journal.until_outcome(operation, loop))
+                return journal.outcome(step, decode)
 
-        step.input = inputs.describe(function, args, kwargs)
-        call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
-        await self._run_apart(step, call)
+            call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+            await self._run_apart(step, call)
 
-        if step.outcome is None:
-            await self._suspend(Open(list(step.waits) or [name]))
-        return self._deliver(step)
+            if step.outcome is None:
+                await self._suspend(operation, Open(list(step.waits) or [step.name]))
+            await follow_async(journal.until_outcome(operation, loop))
+            return self._deliver(step)
 
     async def _run_apart(self, step: Step, call: StepCall) -> None:
         """Runs a step in an asyncio task of its own, which goes on if the caller is cancelled."""
@@ -333,19 +341,23 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Child:
         """Like `RunningTask.spawn`."""
-        name = self._journal.full_name(name)
-        await self._pause_before(name)
+        loop = asyncio.get_running_loop()
+        child = self._waiter.child(name, type, payload, options)
+        await follow_async(self._waiter.until_submission(child, loop))
 
-        signal = Signal(asyncio.get_running_loop())
-        spawned = self._waiter.spawn(name, type, payload, options, signal)
-        if isinstance(spawned, Entry):
-            await signal.wait_async()
-        return child_of(name, spawned, returns)
+        signal = Signal(loop)
+        with self._journal.turns().arrival():  # in a replay, it returns at once
+            spawned = self._waiter.spawn(child, signal)
+            if isinstance(spawned, Entry):
+                await signal.wait_async()
+            elif self.in_branch:
+                await asyncio.sleep(0)  # the other branches have gone on here before
+        return child_of(child.name, spawned, returns)
 
     @_awaited
     async def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
         """Like `RunningTask.gather`."""
-        return await self._or_suspend(self._waiter.gather(list(children), return_exceptions))
+        return await self._wait(functools.partial(self._waiter.gather, list(children), return_exceptions))
 
     @_awaited
     async def call(
@@ -358,29 +370,19 @@ class AsyncRunningTask(BaseTask):
         **options: Unpack[ChildOptions],
     ) -> Any:
         """Like `RunningTask.call`."""
-        name = self._journal.full_name(name)
-        await self._pause_before(name)
-        self._waiter.spawn(name, type, payload, options, None)
-
-        results = await self.gather([Child("", name, returns)])
-        return results[0]
+        return await self._call_child(self._waiter.child(name, type, payload, options), returns)
 
     @_awaited
     async def delegate(
         self, name: str, job: str, payload: object = None, *, returns: Any = None, **options: Unpack[ChildOptions]
     ) -> Any:
         """Like `RunningTask.delegate`."""
-        name = self._journal.full_name(name)
-        await self._pause_before(name)
-        self._waiter.delegate(name, job, payload, options)
-
-        results = await self.gather([Child("", name, returns)])
-        return results[0]
+        return await self._call_child(self._waiter.delegation(name, job, payload, options), returns)
 
     @_awaited
     async def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Like `RunningTask.sleep`."""
-        await self._or_suspend(self._waiter.wait(name, Sleep(duration)))
+        await self._wait(lambda: self._waiter.wait(name, Sleep(duration)))
 
     @_awaited
     async def ask(
@@ -396,19 +398,19 @@ class AsyncRunningTask(BaseTask):
     ) -> Any:
         """Like `RunningTask.ask`."""
         asked = Ask(question, choices=choices, details=details, audience=audience, returns=returns)
-        return await self._or_suspend(self._waiter.wait(name, asked, timeout))
+        return await self._wait(lambda: self._waiter.wait(name, asked, timeout))
 
     @_awaited
     async def receive(
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
     ) -> Any:
         """Like `RunningTask.receive`."""
-        return await self._or_suspend(self._waiter.wait(name, Receive(topic, returns=returns), timeout))
+        return await self._wait(lambda: self._waiter.wait(name, Receive(topic, returns=returns), timeout))
 
     @_awaited
     async def first(self, name: str, /, **waits: Wait) -> First:
         """Like `RunningTask.first`."""
-        return await self._or_suspend(self._waiter.first(name, waits))
+        return await self._wait(lambda: self._waiter.first(name, waits))
 
     @_awaited
     async def stream(self, chunk: object, *, source: str | None = None, type: ChunkType = "chunk") -> None:
@@ -416,26 +418,25 @@ class AsyncRunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, source, type, asyncio.get_running_loop())) is not None:
             await signal.wait_async()
 
-    async def _pause_before(self, name: str) -> None:
-        """Lets a stored error cancel the caller's branch, before that begins a step or a child."""
-        if self._journal.is_new(name) and self._is_helper():
-            for pause in self._journal.pauses(None, in_branch=True):
-                await asyncio.sleep(pause)
+    async def _await_reached(self, names: Iterable[str], message: str) -> None:
+        """For adapters: returns once this run has reached stored steps of the caller's function. If it
+        stops making progress before, the task is parked with the message."""
+        await follow_async(self._journal.until_reached(names, message, asyncio.get_running_loop()))
 
-    async def _or_suspend(self, outcome: T | Open | Failed) -> T:
-        if self.in_branch:
-            self._journal.note_wait_in_branch()
+    async def _call_child(self, child: NewChild, returns: Any) -> Any:
+        await follow_async(self._waiter.until_submission(child, asyncio.get_running_loop()))
+        return await self._wait(lambda: self._waiter.call(child, returns))
 
-        if isinstance(outcome, Failed):
-            for pause in self._pauses_for(outcome.step):
-                await asyncio.sleep(pause)
-            return outcome.throw()
+    async def _wait(self, open_wait: Callable[[], Open | Ended]) -> Any:
+        """Returns the outcome of a wait in its turn, or suspends the function."""
+        operation, wait = self._await_wait(open_wait)
+        with operation:
+            if isinstance(wait, Open):
+                await self._suspend(operation, wait)
+            await follow_async(self._journal.until_outcome(operation, asyncio.get_running_loop()))
+            return wait.deliver()
 
-        if isinstance(outcome, Open):
-            await self._suspend(outcome)
-        return outcome
-
-    async def _suspend(self, wait: Open) -> NoReturn:
+    async def _suspend(self, operation: Operation, wait: Open) -> NoReturn:
         """Suspends the function. An asyncio task first lets the others go on until they wait,
         too."""
         journal = self._journal
@@ -444,16 +445,16 @@ class AsyncRunningTask(BaseTask):
         try:
             await asyncio.sleep(0)
             if self.in_branch and not callers.blocks_loop.get():
-                await self._linger()
+                await self._linger(operation)
         except asyncio.CancelledError:
             journal.withdraw(wait.names, trying)
             raise
 
         journal.suspend(trying)
 
-    async def _linger(self) -> None:
+    async def _linger(self, operation: Operation) -> None:
         """Waits until no other branch begins a step any more, or one has suspended the function."""
-        for outer in self._journal.lingering():
+        for outer in self._journal.lingering(operation, asyncio.get_running_loop()):
             signal = None if self._orphans else self._journal.idleness(asyncio.get_running_loop(), outer)
             if signal is not None:
                 await signal.wait_async()

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import collections
-import datetime
-import math
 import threading
 import time
 
@@ -19,7 +17,10 @@ CACHE_SECONDS_MAX = 3600
 STEP_BYTES = 512  # that a step needs besides its result
 RANGES_MAX = 100  # in a request
 
-_IN_THIS_RUN = datetime.datetime.max.replace(tzinfo=datetime.UTC)
+Key = tuple[int, str, int]
+"""Sorts outcomes as the function gets them."""
+
+_NO_INPUT = msgspec.Raw()
 
 
 class Stored(msgspec.Struct, eq=False, gc=False):
@@ -41,6 +42,13 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     task_id: str = ""
     queue: str = ""
     within: str = ""
+    order: int = 0
+    after: str = ""
+    beside: str = ""
+    signature: str = ""
+    version: str = ""
+    input: msgspec.Raw = _NO_INPUT
+    """Kept only for a step without a version, which has no signature either."""
     fits: bool = False
     """A run has found that no field of its result was renamed."""
 
@@ -48,10 +56,9 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     def ended(self) -> bool:
         return self.status not in ("waiting", "running")
 
-    def error_order(self) -> tuple[float, datetime.datetime, int]:
-        """Orders failed steps as the function has seen them, and the unhandled ones last."""
-        ended = datetime.datetime.fromisoformat(self.ended_at) if self.ended_at else _IN_THIS_RUN
-        return self.handled_by or math.inf, ended, self.number
+    @property
+    def key(self) -> Key:
+        return self.order, self.ended_at, self.number  # such times sort as texts
 
 
 class _Page(msgspec.Struct):
@@ -66,8 +73,6 @@ class Known:
         self.by_name: dict[str, Stored] = {}
         self.inner: dict[str, set[str]] = {}
         """The names of the steps within each step that has any."""
-        self.failed: list[Stored] = []
-        """The failed steps whose errors an earlier run may have seen, in that order."""
         self.ended = 0
         """How many steps have ended."""
         self.last_start = ("", 0)
@@ -91,24 +96,23 @@ class Known:
         path = _requests.path("tasks", leased.task_id, "steps")
         after = 0 if gaps[0] <= leased.steps else None
         while after is not None:
-            page = transport.call("GET", path, _Page, query={"after": after, "known": ",".join(ranges[:RANGES_MAX])})
+            query = {"after": after, "known": ",".join(ranges[:RANGES_MAX]), "attempt": leased.attempt}
+            page = transport.call("GET", path, _Page, query=query)
             for step in page.steps:
                 self._add(step)
             after = page.next_after
-        self.failed.sort(key=Stored.error_order)
         self._epoch, self._count = leased.steps_epoch, leased.steps
 
     def _add(self, step: Stored) -> None:
         self._remove(step.name)
         step.result = step.result.copy()  # otherwise it keeps the whole page in memory
+        step.input = _NO_INPUT if step.version else step.input.copy()
         self.by_name[step.name] = step
         if step.within:
             self.inner.setdefault(step.within, set()).add(step.name)
         self.bytes += STEP_BYTES + len(step.result)
         self.ended += step.ended
         self.last_start = max(self.last_start, (step.started_at, step.attempt))
-        if step.status == "failed" and (step.kind == "function" or step.handled_by):
-            self.failed.append(step)
         if not step.ended or (step.status == "failed" and not step.handled_by):
             self._open.append(step)
 
@@ -116,8 +120,6 @@ class Known:
         if (step := self.by_name.pop(name, None)) is not None:
             self.bytes -= STEP_BYTES + len(step.result)
             self.ended -= step.ended
-            if step in self.failed:
-                self.failed.remove(step)
 
 
 class Cache:

@@ -27,9 +27,14 @@ def describe(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> b
     show."""
     if args or kwargs:
         with contextlib.suppress(Exception):  # no step fails for the sake of its picture
-            data = msgspec.json.encode(_Brief().of(dict(zip(_names(function), args, strict=False)) | dict(kwargs), 0))
+            data = msgspec.json.encode(_Brief().of(by_names(function, args, kwargs), 0))
             return data if len(data) <= INPUT_BYTES_MAX else None
     return None
+
+
+def by_names(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the arguments of a call by their names."""
+    return dict(zip(_names(function), args, strict=False)) | dict(kwargs) if args else dict(kwargs)
 
 
 def _names(function: Any) -> itertools.chain[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from .. import _json, errors
@@ -41,8 +41,16 @@ class StepPolicy:
     """The function may have steps, waits and children of its own, as a tool of an agent may. Their
     names need to be unique only within this step. After a wait or a crash, the function runs again
     from its beginning, and finds them. Once it has returned, later runs skip all of it."""
+    ignore: Collection[str] = ()
+    """The arguments that may differ from run to run, or "*" for all. If another one differs once the
+    step has ended, the task is parked."""
+    renamed_from: str | None = None
+    """The name that earlier code has given this step. Its runs keep their outcome."""
+    new: bool = False
+    """The step runs even if a stored one with the same function and input is still unreached."""
 
     def __post_init__(self) -> None:
+        check_ignore(self.ignore)
         if self.retries is not None and not 0 <= self.retries <= RETRIES_MAX:
             raise ValueError(f"retries is {self.retries}, expected 0 to {RETRIES_MAX}")
         for name in ("backoff", "max_backoff", "timeout"):
@@ -56,7 +64,15 @@ class StepPolicy:
         return None if self.timeout is None else _json.milliseconds(self.timeout) / 1000
 
 
+def check_ignore(ignore: object) -> None:
+    if isinstance(ignore, str):
+        raise TypeError(f"ignore is {ignore!r}, expected a list of names")
+
+
 DEFAULT = StepPolicy()
+
+UNCHECKED = StepPolicy(ignore=["*"], new=True)
+"""For the notes of adapters, which have no effect."""
 
 
 def retry_fields(policy: StepPolicy, whole: Exception) -> dict[str, Any]:

@@ -79,7 +79,7 @@ def _resolve(futures: Iterable[asyncio.Future[None]]) -> None:
 class Entry:
     """A step, a chunk or a log line, as JSON."""
 
-    __slots__ = ("child_id", "data", "kind", "retry_in_ms", "signals", "step", "stored")
+    __slots__ = ("child_id", "data", "kind", "on_queued", "retry_in_ms", "signals", "step", "stored")
 
     def __init__(self, kind: Kind, data: bytes, signal: Signal | None = None, step: str = "") -> None:
         self.step = step
@@ -88,6 +88,8 @@ class Entry:
         self.data = data
         self.signals = [] if signal is None else [signal]
         """They wake when the entry is stored, or its outbox is closed."""
+        self.on_queued: Callable[[], None] | None = None
+        """The outbox calls it with its lock, so the calls have the order of the entries."""
         self.stored = False
         self.child_id = ""
         self.retry_in_ms = 0
@@ -160,6 +162,8 @@ class Outbox:
                 return False
             self.unsent_bytes += len(entry.data)
             self._entries.append(entry)
+            if entry.on_queued is not None:
+                entry.on_queued()
             if not self._announced:
                 self._sender.announce(self)
                 self._announced = True

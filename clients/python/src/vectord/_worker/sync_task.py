@@ -14,9 +14,12 @@ from .. import _json, _scope, errors
 from .._options import ChildOptions
 from . import inputs
 from .cache import Stored
+from .decoders import result_decoder
 from .interrupter import Interrupter
 from .journal.output import ChunkType
 from .journal.state import Step
+from .journal.turns import Operation
+from .pauses import follow
 from .policy import DEFAULT, StepPolicy
 from .sender import Entry, Signal
 from .task import (
@@ -27,7 +30,7 @@ from .task import (
     asyncio_task,
     timeout_error,
 )
-from .waiter import Failed, Open, child_of
+from .waiter import Ended, NewChild, Open, child_of
 from .waits import Ask, Audience, Child, Details, First, Receive, Sleep, Wait
 
 T = TypeVar("T")
@@ -97,6 +100,8 @@ class RunningTask(BaseTask):
         If the function raises an error, it is tried again as the `policy` says. After the last try,
         this run and all later ones get the stored error, as its own class where that is possible.
 
+        A later run of the same code must give it the same arguments, or else the task is parked.
+
         Inside another step, it only calls the function, unless that step's policy says `has_steps`.
         """
         self._refuse_in_loop("step")
@@ -104,25 +109,30 @@ class RunningTask(BaseTask):
         if journal.in_plain_step():
             return _finished(function(*args, **kwargs))
 
-        name = journal.full_name(name)
-        step, decode = self._begin(name, function, returns, policy)
-        if isinstance(step, Stored):
-            if not step.ended:
-                self._suspend(Open([name]))
-            for pause in self._pauses_for(step):
-                time.sleep(pause)
-            return journal.outcome(step, decode)
+        operation, signature = self._reach(name, function, args, kwargs, policy)
+        with operation:
+            decode, shown = result_decoder(function, returns), None
+            if operation.key is None:
+                shown = inputs.describe(function, args, kwargs)
+                follow(journal.until_beginning(operation, signature, shown, None))
 
-        try:
-            step.input = inputs.describe(function, args, kwargs)
-            call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
-            self._run(step, call)
-        finally:
-            journal.end(step, delivered=True)
+            step = self._begin(operation, signature, shown, policy)
+            if isinstance(step, Stored):
+                if not step.ended:
+                    self._suspend(operation, Open([step.name]))
+                follow(journal.until_outcome(operation, None))
+                return journal.outcome(step, decode)
 
-        if step.outcome is None:
-            self._suspend(Open(list(step.waits) or [name]))
-        return self._deliver(step)
+            try:
+                call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+                self._run(step, call)
+            finally:
+                journal.end(step, delivered=True)
+
+            if step.outcome is None:
+                self._suspend(operation, Open(list(step.waits) or [step.name]))
+            follow(journal.until_outcome(operation, None))
+            return self._deliver(step)
 
     def _run(self, step: Step, call: StepCall) -> None:
         """Tries a step until it has ended, its function waits, or its backoff is too long to keep
@@ -205,13 +215,15 @@ class RunningTask(BaseTask):
         cancels it.
         """
         self._refuse_in_loop("spawn")
-        name = self._journal.full_name(name)
+        child = self._waiter.child(name, type, payload, options)
+        follow(self._waiter.until_submission(child, None))
 
         signal = Signal()
-        spawned = self._waiter.spawn(name, type, payload, options, signal)
-        if isinstance(spawned, Entry):
-            signal.wait()
-        return child_of(name, spawned, returns)
+        with self._journal.turns().arrival():  # in a replay, it returns at once
+            spawned = self._waiter.spawn(child, signal)
+            if isinstance(spawned, Entry):
+                signal.wait()
+        return child_of(child.name, spawned, returns)
 
     def gather(self, children: Iterable[Child], *, return_exceptions: bool = False) -> list[Any]:
         """Waits until all children have ended, and returns their results in the same order.
@@ -220,7 +232,7 @@ class RunningTask(BaseTask):
         `return_exceptions`, that error is returned in the place of the result.
         """
         self._refuse_in_loop("gather")
-        return self._or_suspend(self._waiter.gather(list(children), return_exceptions))
+        return self._wait(functools.partial(self._waiter.gather, list(children), return_exceptions))
 
     def call(
         self,
@@ -233,9 +245,7 @@ class RunningTask(BaseTask):
     ) -> Any:
         """Submits a child task like `spawn`, and waits for its result like `gather`."""
         self._refuse_in_loop("call")
-        name = self._journal.full_name(name)
-        self._waiter.spawn(name, type, payload, options, None)
-        return self.gather([Child("", name, returns)])[0]
+        return self._call_child(self._waiter.child(name, type, payload, options), returns)
 
     def delegate(
         self, name: str, job: str, payload: object = None, *, returns: Any = None, **options: Unpack[ChildOptions]
@@ -248,14 +258,12 @@ class RunningTask(BaseTask):
         "no_eligible_agent" in its `error`.
         """
         self._refuse_in_loop("delegate")
-        name = self._journal.full_name(name)
-        self._waiter.delegate(name, job, payload, options)
-        return self.gather([Child("", name, returns)])[0]
+        return self._call_child(self._waiter.delegation(name, job, payload, options), returns)
 
     def sleep(self, name: str, duration: _json.Seconds) -> None:
         """Waits for some seconds, counted from the first run that gets here."""
         self._refuse_in_loop("sleep")
-        self._or_suspend(self._waiter.wait(name, Sleep(duration)))
+        self._wait(lambda: self._waiter.wait(name, Sleep(duration)))
 
     def ask(
         self,
@@ -281,7 +289,7 @@ class RunningTask(BaseTask):
         name changes, the task is parked.
         """
         asked = Ask(question, choices=choices, details=details, audience=audience, returns=returns)
-        return self._or_suspend(self._waiter.wait(name, asked, timeout))
+        return self._wait(lambda: self._waiter.wait(name, asked, timeout))
 
     def receive(
         self, name: str, *, topic: str = "default", timeout: _json.Seconds | None = None, returns: Any = None
@@ -289,7 +297,7 @@ class RunningTask(BaseTask):
         """Returns the next message that `client.tasks.send` has given the task for a topic, and
         waits if there is none. After the `timeout`, it raises TimeoutError. It logs and skips a
         message that does not fit the type `returns`."""
-        return self._or_suspend(self._waiter.wait(name, Receive(topic, returns=returns), timeout))
+        return self._wait(lambda: self._waiter.wait(name, Receive(topic, returns=returns), timeout))
 
     def first(self, name: str, /, **waits: Wait) -> First:
         """Waits for the first of several things, and returns its keyword and its value.
@@ -299,7 +307,7 @@ class RunningTask(BaseTask):
         Each is an Ask, a Receive, a Sleep or a Child. Later runs get the same one. The other
         questions close, and the other topics keep their messages. The other children go on.
         """
-        return self._or_suspend(self._waiter.first(name, waits))
+        return self._wait(lambda: self._waiter.first(name, waits))
 
     def stream(self, chunk: object, *, source: str | None = None, type: ChunkType = "chunk") -> None:
         """Sends any JSON up to 64 KiB to those who read `client.tasks.stream`.
@@ -313,32 +321,32 @@ class RunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, source, type, None)) is not None:
             signal.wait()
 
-    def _or_suspend(self, outcome: T | Open | Failed) -> T:
-        if self.in_branch:
-            self._journal.note_wait_in_branch()
+    def _call_child(self, child: NewChild, returns: Any) -> Any:
+        follow(self._waiter.until_submission(child, None))
+        return self._wait(lambda: self._waiter.call(child, returns))
 
-        if isinstance(outcome, Failed):
-            for pause in self._pauses_for(outcome.step):
-                time.sleep(pause)
-            return outcome.throw()
+    def _wait(self, open_wait: Callable[[], Open | Ended]) -> Any:
+        """Returns the outcome of a wait in its turn, or suspends the function."""
+        operation, wait = self._await_wait(open_wait)
+        with operation:
+            if isinstance(wait, Open):
+                self._suspend(operation, wait)
+            follow(self._journal.until_outcome(operation, None))
+            return wait.deliver()
 
-        if isinstance(outcome, Open):
-            self._suspend(outcome)
-        return outcome
-
-    def _suspend(self, wait: Open) -> NoReturn:
+    def _suspend(self, operation: Operation, wait: Open) -> NoReturn:
         """Suspends the function. A helper thread first lets the others go on until they wait,
         too."""
         trying = self._journal.wait_for(wait.names)
 
         in_helper_thread = self.in_branch and asyncio_task() is None
         if in_helper_thread:
-            self._linger()
+            self._linger(operation)
         self._journal.suspend(trying)
 
-    def _linger(self) -> None:
+    def _linger(self, operation: Operation) -> None:
         """Waits until no other branch begins a step any more, or one has suspended the function."""
-        for outer in self._journal.lingering():
+        for outer in self._journal.lingering(operation, None):
             if (signal := self._journal.idleness(None, outer)) is not None:
                 signal.wait()
             time.sleep(LINGER_SECONDS)

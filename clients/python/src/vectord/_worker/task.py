@@ -4,30 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import functools
 import inspect
 import sys
 import threading
 import typing
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, NoReturn, Unpack
 
 import msgspec
 
-from .. import _json, _scope, models
+from .. import _json, _scope, errors, models
 from .._memories import Dedup, MemoryOptions, memory_body
 from .._options import TaskOptions, task_body
 from .._redaction import Redactor
 from .._scope import Level
 from .._values import Decode
-from . import outcomes
+from . import outcomes, signatures
 from .cache import Stored
-from .decoders import result_decoder
 from .journal import Journal, is_cleaning_up
 from .journal.names import digest
 from .journal.state import Step
+from .journal.turns import Operation
 from .outcomes import Leased, Outcome
 from .policy import StepPolicy
-from .waiter import Waiter
+from .signatures import Signature
+from .waiter import Ended, Open, Waiter
 
 PROGRESS_BYTES_MAX = 16 << 10
 LINGER_SECONDS = 0.05
@@ -245,9 +247,10 @@ class BaseTask:
     def function_ended(self, error: BaseException | None) -> None:
         """For the worker: the function has returned, or raised this error."""
 
-    def _begin(self, name: str, function: object, returns: Any, policy: object) -> tuple[Stored | Step, Decode | None]:
-        """Checks the arguments of a step, and begins it. Also returns the decoder for its
-        result."""
+    def _reach(
+        self, name: str, function: object, args: Sequence[Any], kwargs: Mapping[str, Any], policy: object
+    ) -> tuple[Operation, Signature | None]:
+        """Checks the arguments of a step, and opens its operation."""
         if not callable(function):
             got = function.__class__.__name__
             if inspect.iscoroutine(function):
@@ -259,20 +262,42 @@ class BaseTask:
             message = f"the policy of the step {name!r} is no vectord.StepPolicy: use functools.partial to pass it on"
             self._journal.reject("invalid_step", message)
 
-        self._journal.note_step_of(_flow())
+        journal = self._journal
+        journal.note_step_of(_flow())
+        name, signature = journal.stored_name(name, policy.renamed_from), None
+        if journal.needs_signature(name):
+            signature = signatures.of_call(self.id, function, args, kwargs, policy.ignore, is_new=policy.new)
+            journal.compare(name, signature)
+        return journal.reach(name), signature
 
-        decode = result_decoder(function, returns)
-        undo = policy.undo or is_cleaning_up()
-        step = self._journal.begin(name, undo=undo)
-        if self._leased.undoing and isinstance(step, Step) and self._is_helper():
-            self._journal.began_in_branch = True
-        return step, decode
+    def _begin(
+        self, operation: Operation, signature: Signature | None, shown: bytes | None, policy: StepPolicy
+    ) -> Stored | Step:
+        """Begins a step, unless it has ended or is in a backoff."""
+        step = self._journal.begin(operation, undo=policy.undo or is_cleaning_up())
+        if isinstance(step, Step):
+            step.input = shown
+            step.signature = signature.text if signature else signatures.SKIPPABLE if self._journal.may_be_skipped() else ""
+            self._journal.began_in_branch |= self._leased.undoing and self._is_helper()
+        return step
 
-    def _pauses_for(self, step: Stored) -> Iterable[float]:
-        """Returns the pauses before the outcome of a stored step."""
-        if step.status == "completed":
-            return ()
-        return self._journal.pauses(step, in_branch=self._is_helper())
+    def _await_wait(self, open_wait: Callable[[], Open | Ended]) -> tuple[Operation, Open | Ended]:
+        """Reaches a wait, and opens its operation."""
+        if self.in_branch:
+            self._journal.note_wait_in_branch()
+
+        turns = self._journal.turns()
+        with turns.arrival():
+            try:
+                wait = open_wait()
+            except errors.Stopped as stopped:
+                if not self._leased.undoing:
+                    raise
+                return turns.await_stop(), Ended(None, functools.partial(_raise, stopped))
+
+            if isinstance(wait, Open):
+                return turns.await_wait(wait.names[0], None), wait
+            return turns.await_wait(wait.step.name if wait.step else "", wait.step), wait
 
     def _begin_try(self, step: Step, policy: StepPolicy) -> contextvars.Token[_scope.Scope | None]:
         trying = self._journal.begin_try(step, _flow() if policy.has_steps else None)
@@ -291,6 +316,10 @@ class BaseTask:
 
 def timeout_error(step: Step, seconds: float) -> TimeoutError:
     return TimeoutError(f"the step {step.name!r} took longer than its timeout of {seconds:g} s")
+
+
+def _raise(error: BaseException) -> NoReturn:
+    raise error
 
 
 def _flow() -> object:

@@ -1,26 +1,31 @@
 """Opens the waits of a function, and finds out how they have ended.
 
-Nothing here blocks. A wait returns its value, an Open or a Failed. The task then suspends its
-function or raises the error, in a thread or in an event loop.
+Nothing here blocks. A wait returns an Open or an Ended. The task then suspends its function, or
+waits for the turn of the outcome, in a thread or in an event loop.
 """
 
 from __future__ import annotations
 
 import functools
 import itertools
+import operator
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, NoReturn
+from typing import Any, NamedTuple
 
 from .. import _json, errors, models
 from .._options import task_body
 from .._values import Decode, decoder
-from . import outcomes
+from . import outcomes, signatures
 from .awaiting import Pending
 from .cache import Stored
 from .journal import Journal
-from .journal.names import derived_name
+from .journal.doubts import CHILD, Loop
+from .journal.names import derived_name, is_name
+from .pauses import Pauses
+from .policy import check_ignore
 from .sender import Entry, Signal
+from .signatures import Signature
 from .waits import Ask, Child, First, Receive, Sleep, Wait
 
 TYPE_ATTRIBUTE = "_vectord_type"  # in which `Worker.task` notes the type of a function's tasks
@@ -32,11 +37,20 @@ class Open(NamedTuple):
     names: Sequence[str]
 
 
-class Failed(NamedTuple):
-    """The stored error of a wait. `throw` raises it, after the pauses for its step."""
+class Ended(NamedTuple):
+    """A wait that is over. `deliver` returns its value or raises its error, when it is its turn."""
 
-    step: Stored
-    throw: Callable[[], Any]
+    step: Stored | None
+    """The step that has ended last; None if there was nothing to wait for."""
+    deliver: Callable[[], Any]
+
+
+class NewChild(NamedTuple):
+    """A child that the function has reached."""
+
+    name: str
+    fields: dict[str, Any]
+    signature: Signature | None
 
 
 class _Member(NamedTuple):
@@ -53,27 +67,56 @@ class Waiter:
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
+        self._places: dict[str, Mapping[str, str]] = {}  # of children that are about to be submitted
 
-    def spawn(
-        self, name: str, kind: object, payload: object, options: Mapping[str, Any], signal: Signal | None
-    ) -> Stored | Entry:
-        """Submits a child, unless an earlier run has done so. The signal wakes when it is stored."""
+    def child(self, name: str, kind: object, payload: object, options: Mapping[str, Any]) -> NewChild:
+        """Describes a child with a type."""
         if callable(kind):
             kind = getattr(kind, TYPE_ATTRIBUTE, None) or kind.__name__
+        return self._child(name, {"type": kind, "payload": payload, **options}, {})
 
-        task = task_body({"type": kind, "payload": payload, **options})
-        return self._journal.open(name, "task", {"task": task}, signal)
-
-    def delegate(self, name: str, job: str, payload: object, options: Mapping[str, Any]) -> None:
-        """Submits a child whose text finds its function, unless an earlier run has done so."""
+    def delegation(self, name: str, job: str, payload: object, options: Mapping[str, Any]) -> NewChild:
+        """Describes a child whose text finds its function."""
         if not isinstance(job, str) or not job or {"text", "vector"} & options.keys():  # pyright: ignore[reportUnnecessaryIsInstance]
             self._journal.reject("invalid_step", f"the step {name!r} needs a job in words, and no other text or vector")
 
-        task = task_body({"text": job, "payload": job if payload is None else payload, **options})
-        self._journal.open(name, "task", {"task": task, "delegate": True})
+        task = {"text": job, "payload": job if payload is None else payload, **options}
+        return self._child(name, task, {"delegate": True})
 
-    def gather(self, children: Sequence[Child], return_exceptions: bool) -> list[Any] | Open | Failed:
-        """Returns the results of children once all have ended."""
+    def _child(self, name: str, options: dict[str, Any], fields: dict[str, Any]) -> NewChild:
+        journal = self._journal
+        name = journal.stored_name(name, options.pop("renamed_from", None))
+        ignore, is_new = options.pop("ignore", ()), options.pop("new", False)
+        check_ignore(ignore)
+
+        task, signature = task_body(options), None
+        if journal.needs_signature(name):
+            signature = signatures.of_child(journal.leased.task_id, task, ignore, is_new=is_new)
+            journal.compare(name, signature)
+            fields["signature"] = signature.text
+        return NewChild(name, {"task": task, **fields}, signature)
+
+    def until_submission(self, child: NewChild, loop: Loop) -> Pauses:
+        """Yields the pauses before a child may be submitted."""
+        journal = self._journal
+        if not is_name(child.name) or journal.has(child.name):
+            return
+
+        with journal.turns().begin(child.name, None) as operation:
+            yield from journal.until_beginning(operation, child.signature, CHILD, loop)
+        self._places[child.name] = operation.place
+
+    def spawn(self, child: NewChild, signal: Signal | None) -> Stored | Entry:
+        """Submits a child, unless an earlier run has done so. The signal wakes when it is stored."""
+        return self._journal.open(child.name, "task", child.fields, signal, self._places.pop(child.name, None))
+
+    def call(self, child: NewChild, returns: Any) -> Open | Ended:
+        """Submits a child, and waits for its result."""
+        self.spawn(child, None)
+        return _mapped(self.gather([Child("", child.name, returns)], return_exceptions=False), operator.itemgetter(0))
+
+    def gather(self, children: Sequence[Child], return_exceptions: bool) -> Open | Ended:
+        """Waits for the results of all children."""
         journal = self._journal
         for child in children:
             if isinstance(child, Pending):
@@ -90,17 +133,14 @@ class Waiter:
         if journal.undoing and any(not step.handled_by for step in failed):
             journal.stop_last_run()
 
-        def throw() -> NoReturn:
+        def deliver() -> list[Any]:
             for step in failed:
                 journal.saw(step)
-            raise self._child_error(failed[0])
+            if failed and not return_exceptions:
+                raise self._child_error(failed[0])
+            return [self._child_result(child, step) for child, step in zip(children, steps, strict=True)]
 
-        if failed and not return_exceptions:
-            return Failed(min(failed, key=Stored.error_order), throw)
-
-        for step in failed:
-            journal.saw(step)
-        return [self._child_result(child, step) for child, step in zip(children, steps, strict=True)]
+        return Ended(max(steps, key=lambda step: step.key, default=None), deliver)
 
     def _child_result(self, child: Child, step: Stored) -> Any:
         if step.status != "completed":
@@ -115,8 +155,8 @@ class Waiter:
         outcomes.blame(error, step.name)
         return error
 
-    def wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Any:
-        """Returns the value of a wait. After a value of another type, it waits again."""
+    def wait(self, name: str | None, wait: Ask | Receive | Sleep, timeout: _json.Seconds | None = None) -> Open | Ended:
+        """Opens a wait. After a value of another type, it waits again."""
         name, step = self._open(name and self._journal.full_name(name), wait, timeout)
 
         for again in _later_names(name):
@@ -151,36 +191,37 @@ class Waiter:
         name = typing.cast(str, name)  # the journal refuses anything else
         return name, journal.open(name, kind, fields)
 
-    def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Any:
-        if isinstance(step, Stored) and step.status == "completed":
-            return self._journal.outcome(step, _decoder(returns))
+    def _outcome(self, name: str, step: Stored | Entry, returns: Any) -> Open | Ended:
         if isinstance(step, Stored) and step.ended:
-            return Failed(step, functools.partial(self._journal.outcome, step, None))
+            return Ended(step, functools.partial(self._journal.outcome, step, _decoder(returns)))
 
         if self._journal.undoing:
             self._journal.stop_last_run()
         return Open([name])
 
-    def first(self, name: str, waits: Mapping[str, Wait]) -> First | Open | Failed:
-        """Returns the wait that has ended first. After a value of another type, all race again."""
+    def first(self, name: str, waits: Mapping[str, Wait]) -> Open | Ended:
+        """Waits for the wait that ends first. After a value of another type, all race again."""
         name = self._journal.full_name(name)
         later_names = _later_names(name)
         while True:
-            winner = self._race(name, waits)
-            if isinstance(winner, (Open, Failed)):
-                return winner
+            decided = self._race(name, waits)
+            if isinstance(decided, Open):
+                return decided
 
-            wait = waits[winner.key]
+            race, winner = decided
+            wait, name = waits[winner.key], next(later_names)
             if winner.step is None:
                 results = self.gather([typing.cast(Child, wait)], return_exceptions=False)
-                return results if isinstance(results, (Open, Failed)) else First(winner.key, results[0])
+                outcome = _mapped(results, operator.itemgetter(0))
+            elif self._journal.passes_over(winner.step, _decoder(wait.returns), name):
+                continue
+            else:
+                outcome = self._outcome(winner.name, winner.step, wait.returns)
 
-            name = next(later_names)
-            if not self._journal.passes_over(winner.step, _decoder(wait.returns), name):
-                value = self._outcome(winner.name, winner.step, wait.returns)
-                return value if isinstance(value, (Open, Failed)) else First(winner.key, value)
+            outcome = _mapped(outcome, functools.partial(First, winner.key))
+            return outcome if isinstance(outcome, Open) else outcome._replace(step=race)
 
-    def _race(self, name: str, waits: Mapping[str, Wait]) -> _Member | Open | Failed:
+    def _race(self, name: str, waits: Mapping[str, Wait]) -> tuple[Stored | None, _Member] | Open:
         journal = self._journal
         if not waits:
             journal.reject("invalid_step", f"the step {name!r} waits for nothing")
@@ -196,13 +237,20 @@ class Waiter:
                 members[member] = _Member(key, member, step)
 
         race = journal.open(name, "race", {"race": list(members)})
-        winner = self._outcome(name, race, None)
-        if isinstance(winner, (Open, Failed)):
-            return winner
+        outcome = self._outcome(name, race, None)
+        if isinstance(outcome, Open):
+            return outcome
 
+        winner = outcome.deliver()
         if winner not in members:
             journal.park(f"the step {name!r} no longer waits for {winner!r}, which came first", name)
-        return members[winner]
+        return outcome.step, members[winner]
+
+
+def _mapped(outcome: Open | Ended, convert: Callable[[Any], Any]) -> Open | Ended:
+    if isinstance(outcome, Open):
+        return outcome
+    return Ended(outcome.step, lambda: convert(outcome.deliver()))
 
 
 def child_of(name: str, spawned: Stored | Entry, returns: Any) -> Child:

@@ -39,7 +39,6 @@ class Journal(Waiting):
             known = self._sender.cache.take(leased)
             known.update(transport, leased)
             self.known, self._stored, self._replays = known, known.by_name, known.ended
-            self._unraised = dict.fromkeys(known.failed)
         parents = leased.parents or []
         for i, parent in enumerate(parents):
             if parent.result_omitted:

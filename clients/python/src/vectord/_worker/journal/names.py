@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import re
 
+from ..cache import Stored
+
 NAME_BYTES_MAX = 128
 ASK_PREFIX = "ask "  # of the names of questions that the function has not named
 GIVEN_UP = "(given up)"  # ends the name of the step that says so about another one
@@ -23,6 +25,11 @@ def derived_name(name: str, end: str) -> str:
     """Returns the name of a step that belongs to another one."""
     whole = f"{name} {end}"
     return whole if len(whole.encode(errors="replace")) <= NAME_BYTES_MAX else f"{digest(ascii(name).encode())} {end}"
+
+
+def is_unnamed_question(step: Stored) -> bool:
+    own_name = step.name.rpartition(WITHIN)[2] if step.within else step.name
+    return step.kind == "question" and own_name.startswith(ASK_PREFIX)
 
 
 def is_name(name: object) -> bool:

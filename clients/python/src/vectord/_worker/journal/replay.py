@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import msgspec
@@ -14,16 +13,13 @@ from ..._values import Decode
 from .. import failures, outcomes, shapes
 from ..cache import Stored
 from ..sender import Entry
+from .doubts import Doubts
 from .names import GIVEN_UP, derived_name
-from .state import RunState, Step, Unmarked, within_field
-
-PAUSE_SECONDS = 0.001
-ERROR_PATIENCE_SECONDS = 0.5
-"""How long a replay waits for another branch to reach an earlier error."""
+from .state import Step, Unmarked, within_field
 
 
-class Replay(RunState):
-    """Returns stored outcomes in their order, and marks the steps that were given up."""
+class Replay(Doubts):
+    """Returns stored outcomes, and marks the steps that were given up."""
 
     def give_up(self, step: Step, *, by_group: bool) -> None:
         """Notes that the caller of a step was cancelled, as by `asyncio.timeout`.
@@ -58,10 +54,11 @@ class Replay(RunState):
             self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
         return bool(names)
 
+    def is_marked(self, name: str) -> bool:
+        return name in self._marked or (bool(self._stored) and derived_name(name, GIVEN_UP) in self._stored)
+
     def begin_marked(self, name: str) -> tuple[Step, float] | None:
         """If a step has a mark, returns a step that needs an `end`, and the mark's seconds."""
-        if not isinstance(name, str):  # pyright: ignore[reportUnnecessaryIsInstance]
-            return None
         with self._lock:
             seconds, mark = self._marked.get(name), self._stored.get(derived_name(name, GIVEN_UP))
             if mark is not None and mark.ended:
@@ -69,33 +66,10 @@ class Replay(RunState):
             if seconds is None:
                 return None
             for step in filter(None, (self._stored.get(name), mark)):
-                self._unraised.pop(step, None)
                 self._replays = max(0, self._replays - step.ended)
             self._skip_inner(name)
             step = self._running[name] = Step(name, 0)
             return step, seconds
-
-    def pauses(self, step: Stored | None, *, in_branch: bool) -> Iterator[float]:
-        """Yields the pauses before a stored error is raised, or with None, before a new step.
-
-        Stored steps return at once. Without these pauses, a branch could overtake the error that
-        came first in an earlier run, and that has cancelled the branch or chosen a handler.
-        """
-        end = time.monotonic() + ERROR_PATIENCE_SECONDS
-        while (earlier := self._error_before(step)) is not None:
-            if time.monotonic() < end:
-                yield PAUSE_SECONDS
-            else:  # the function no longer has that step
-                with self._lock:
-                    self._unraised.pop(earlier, None)
-        if in_branch and self._just_raised:
-            yield from 3 * [PAUSE_SECONDS]  # each level of nested task groups needs turns of the loop
-            self._just_raised = False
-
-    def _error_before(self, step: Stored | None) -> Stored | None:
-        with self._lock:
-            first = next(iter(self._unraised), None)
-        return first if first is not None and (step is None or first.error_order() < step.error_order()) else None
 
     def outcome(self, step: Stored, decode: Decode | None, cause: Exception | None = None) -> Any:
         """Returns the result of a step that has ended, or raises its error."""
@@ -122,8 +96,6 @@ class Replay(RunState):
     def saw(self, step: Stored) -> None:
         """Notes that the function gets the error of a step."""
         with self._lock:
-            self._just_raised |= step in self._unraised
-            self._unraised.pop(step, None)
             if not step.handled_by:
                 self._seen[step.name] = None
 
@@ -131,7 +103,6 @@ class Replay(RunState):
         """Notes that this run will not reach the stored steps within a step."""
         for name in self.known.inner.get(outer, ()) if self.known is not None else ():
             if (step := self._stored.get(name)) is not None:
-                self._unraised.pop(step, None)
                 self._replays = max(0, self._replays - step.ended)
                 self._skip_inner(name)
 

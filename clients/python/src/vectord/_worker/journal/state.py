@@ -6,6 +6,7 @@ import abc
 import contextlib
 import contextvars
 import dataclasses
+import functools
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
@@ -17,6 +18,7 @@ from ..cache import Known, Stored
 from ..outcomes import Leased
 from ..sender import Outbox, Sender, Signal, wake
 from .names import INNER_NAME_BYTES_MAX, WITHIN, digest, is_name
+from .turns import Operation, Turns
 
 _prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVar("vectord_prefix", default=(None, ""))
 """An outer step, and the text that begins the names of the caller's steps in it."""
@@ -24,8 +26,9 @@ _prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVa
 latest_step: contextvars.ContextVar[str] = contextvars.ContextVar("vectord_latest_step", default="")
 """The step or wait that the caller's branch has reached last. It tells branches apart."""
 
-_adapter_place: contextvars.ContextVar[object] = contextvars.ContextVar("vectord_adapter_place", default=None)
-"""The outer step, or the journal, in which the caller's steps are an adapter's own."""
+_adapter_place: contextvars.ContextVar[tuple[object, bool]] = contextvars.ContextVar("vectord_adapter", default=(None, False))
+"""The outer step, or the journal, in which the caller's steps are an adapter's own, and whether a
+replay may skip them."""
 
 
 @dataclasses.dataclass(eq=False, slots=True)
@@ -34,7 +37,9 @@ class Step:
 
     name: str
     failures: int
+    operation: Operation | None = None
     input: bytes | None = None
+    signature: str = ""
     handles: Sequence[str] = ()
     outer: Step | None = None
     """The step whose function has begun this one."""
@@ -42,6 +47,8 @@ class Step:
     """The names that the present try has used, with what this run knows of its function steps."""
     asked: dict[str, int] = dataclasses.field(default_factory=dict[str, int])
     """How often the present try has asked each question, by its first name."""
+    turns: Turns | None = None
+    """Of the inner steps of the present try."""
     begun: int = 0
     """How many steps have begun within it."""
     waits: Sequence[str] = ()
@@ -103,8 +110,8 @@ class RunState(_scope.Run):
         self._finished: set[str] = set()  # the function steps that have ended in this run
         self._reached: set[str] = set()  # the names of questions; unlike in `_used`, they stay
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
-        self._unraised: dict[Stored, None] = {}  # see `pauses`
-        self._just_raised = False  # a stored error may still be on its way to other branches
+        self._turns: Turns | None = None  # of the task's function
+        self._mismatched: set[str] = set()  # stored steps that this run has reached with other inputs
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
         self._first_flows: dict[str | None, object] = {}  # by outer step, see `note_step_of`
@@ -167,6 +174,40 @@ class RunState(_scope.Run):
         trying = None if step is None else step.trying
         return step if trying is not None and trying.flow is not None else None
 
+    def turns(self) -> Turns:
+        """Returns the turns of the caller's function."""
+        outer = self.outer_step()
+        turns = self._turns if outer is None else outer.turns
+        if turns is not None:
+            return turns
+
+        with self._lock:
+            if outer is None:
+                self._turns = self._turns or self._new_turns(None)
+                return self._turns
+            outer.turns = outer.turns or self._new_turns(outer)
+            return outer.turns
+
+    def _new_turns(self, outer: Step | None) -> Turns:
+        if outer is None:
+            stored = [step for step in self._stored.values() if not step.within]
+        else:
+            stored = [self._stored[name] for name in self.stored_within(outer.name)]
+        return Turns(stored, self.version, functools.partial(self._is_quiet, outer), undoing=self.leased.undoing)
+
+    def _is_quiet(self, outer: Step | None) -> bool:
+        with self._lock:
+            return self._is_idle(outer)
+
+    def is_adapters(self) -> bool:
+        """Reports whether the caller's steps are an adapter's own."""
+        place, _ = _adapter_place.get()
+        return place is not None and place is (self.outer_step() or self)
+
+    def may_be_skipped(self) -> bool:
+        """Reports whether a framework may spare a replay the caller's steps."""
+        return _adapter_place.get()[1] and self.is_adapters()
+
     def in_plain_step(self) -> bool:
         """Reports whether the caller runs in a step that may have no steps of its own."""
         return self.current_step() is not None and self.outer_step() is None
@@ -181,19 +222,22 @@ class RunState(_scope.Run):
     def note_step_of(self, flow: object) -> None:
         """Notes the thread and the asyncio task that reach a step, stored or not."""
         with self._lock:
-            outer = self.outer_step()
-            if _adapter_place.get() is (outer or self):
+            if self.is_adapters():
                 return
 
+            outer = self.outer_step()
             name = outer and outer.name
             if self._first_flows.setdefault(name, flow) != flow:
                 self._overlapped.add(name)
 
     @contextlib.contextmanager
-    def steps_of_adapter(self) -> Generator[None]:
-        """Hides the steps of a block from `note_step_of`. Frameworks use asyncio tasks of their own,
-        which are no branches of the application."""
-        token = _adapter_place.set(self.outer_step() or self)
+    def steps_of_adapter(self, *, may_be_skipped: bool = False) -> Generator[None]:
+        """Hides the steps of a block from `note_step_of`, and spares them the checks of signatures.
+        Frameworks use asyncio tasks of their own, which are no branches of the application.
+
+        No replay waits for steps that `may_be_skipped`, as a framework does with its own checkpoints.
+        """
+        token = _adapter_place.set((self.outer_step() or self, may_be_skipped))
         try:
             yield
         finally:
@@ -241,6 +285,15 @@ class RunState(_scope.Run):
             if step.trying is not None:
                 step.trying.suspended = True
         return errors.Suspended()
+
+    def _refuse_beginning(self) -> None:
+        """Raises the error that ends the caller, if no step may begin in its function."""
+        if self.cancelled.is_set():
+            raise errors.Stopped
+        if self.misfit is not None or self._ended or self.suspended:
+            raise self._suspension()
+        if self.is_suspended():
+            raise errors.Suspended
 
     def _outer_try(self) -> _scope.Try | None:
         """Returns the try of the step around the caller. A branch that outlives a suspended try

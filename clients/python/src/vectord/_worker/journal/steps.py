@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import re
 import sys
 
@@ -17,7 +18,8 @@ from ..policy import StepPolicy, retry_fields
 from ..sender import Entry, Signal
 from .names import NAME_BYTES_MAX, is_name
 from .replay import Replay
-from .state import Step, latest_step
+from .state import Step, latest_step, within_field
+from .turns import Operation, next_order
 
 RUNNING_AFTER_SECONDS = 0.5
 """How long a try runs before the server learns of it."""
@@ -26,18 +28,28 @@ RUNNING_AFTER_SECONDS = 0.5
 class FunctionSteps(Replay):
     """Leads each step from the claim of its name to its end."""
 
-    def begin(self, name: str, *, undo: bool) -> Stored | Step:
-        """Returns the step of this name if it has ended or is in a backoff. Otherwise it returns a
+    def reach(self, name: str) -> Operation:
+        """Opens the operation of a function step."""
+        if not is_name(name):
+            self._claim(name, "function")  # refuses it
+        return self.turns().begin(name, self._given_up.get(name) or self._stored.get(name))
+
+    def begin(self, operation: Operation, *, undo: bool) -> Stored | Step:
+        """Returns the step of an operation if it has ended or is in a backoff. Otherwise it returns a
         step to try, which needs an `end`."""
+        name = operation.name
         with self._lock:
             stored = self._claim(name, "function", undo=undo)
             if stored is not None and (stored.ended or stored.until):
+                if stored.ended and operation.key is None:  # a cancelled caller has left it behind
+                    operation.turns.line_up(operation, stored.key)
                 self._skip_inner(name)
                 return stored
             if not self.begun:
                 self._sender.watch(self.announce_tries)
             self._count_beginning()
-            step = self._running[name] = Step(name, stored.failures if stored else 0, handles=list(self._seen))
+            step = self._running[name] = Step(name, stored.failures if stored else 0, operation)
+            step.handles = list(self._seen)
             step.outer = self.outer_step()
             step.follows_marks = self._mark(name)
             return step
@@ -63,7 +75,7 @@ class FunctionSteps(Replay):
             self._used.discard(name)
             if stored is not None:
                 self._given_up[name] = stored
-        outer.inner, outer.asked = {}, {}
+        outer.inner, outer.asked, outer.turns = {}, {}, None
 
     def restart_outer_step(self) -> None:
         """Lets the caller's step use its inner names again, for a framework that retries by itself."""
@@ -133,7 +145,9 @@ class FunctionSteps(Replay):
         with self._lock:  # so that no announcement follows
             one, step.trying = step.trying, None
         report = self._report(step, b'"duration_ms":%d,%b' % (one.seconds() * 1000 if one else 0, fields))
-        return self._send(Entry("step", report, signal, step.name), signal)
+        entry = Entry("step", report, signal, step.name)
+        entry.on_queued = functools.partial(_line_up, step)
+        return self._send(entry, signal)
 
     def _report(self, step: Step, fields: bytes) -> bytes:
         if step.failures:
@@ -142,9 +156,11 @@ class FunctionSteps(Replay):
             fields += b',"input":' + step.input
         if step.handles:
             fields += b',"handles":' + msgspec.json.encode(step.handles)
-        if step.outer is not None:
-            fields += b',"within":' + msgspec.json.encode(step.outer.name)
-        return b'{"name":%b,%b}' % (msgspec.json.encode(step.name), fields)
+
+        head = {"name": step.name, **within_field(step.outer), **(step.operation.place if step.operation else {})}
+        if step.signature:
+            head["signature"] = step.signature
+        return b"%b,%b}" % (msgspec.json.encode(head)[:-1], fields)
 
     def _send(self, entry: Entry, signal: Signal) -> Entry:
         if signal.future is None:
@@ -164,6 +180,8 @@ class FunctionSteps(Replay):
             step.failures += 1
         if not entry.retry_in_ms:
             step.outcome = step.reported
+        elif step.operation is not None:
+            step.operation.turns.step_aside(step.operation)
         step.reported = None
         return entry.retry_in_ms / 1000
 
@@ -230,6 +248,13 @@ class FunctionSteps(Replay):
         elif self._replays and stored is not None and stored.ended:
             self._replays -= 1
         return stored
+
+
+def _line_up(step: Step) -> None:
+    """Gives the outcome of a try its turn, in the order in which the server gets the reports."""
+    if step.reported is not None and step.operation is not None:
+        step.reported.order = next_order()
+        step.operation.turns.line_up(step.operation, step.reported.key)
 
 
 def is_stopping() -> bool:

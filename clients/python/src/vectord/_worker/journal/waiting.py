@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NoReturn
 
@@ -15,10 +16,11 @@ from ..cache import Stored
 from ..outcomes import RESULT_BYTES_MAX, Outcome
 from ..sender import Entry, Signal
 from ..waits import Ask
-from .names import ASK_PREFIX, WITHIN, digest, is_name
+from .names import ASK_PREFIX, digest, is_name, is_unnamed_question
 from .output import LINE_BYTES_MAX, Output
 from .state import Step, within_field
 from .steps import FunctionSteps
+from .turns import Operation
 
 QUESTION_BYTES_MAX = 1 << 20
 
@@ -26,10 +28,19 @@ QUESTION_BYTES_MAX = 1 << 20
 class Waiting(FunctionSteps, Output):
     """Opens such steps, and suspends the function until they end."""
 
-    def open(self, name: str, kind: str, fields: Mapping[str, Any], signal: Signal | None = None) -> Stored | Entry:
-        """Returns the stored step of this name, or sends a new one. It is no function step."""
+    def open(
+        self,
+        name: str,
+        kind: str,
+        fields: Mapping[str, Any],
+        signal: Signal | None = None,
+        place: Mapping[str, str] | None = None,
+    ) -> Stored | Entry:
+        """Returns the stored step of this name, or sends a new one. It is no function step. A caller
+        that has reached it earlier gives its `place`."""
         with self._lock:
             stored = self._claim(name, kind)
+            place = self.turns().reach_wait(name, place)
             if kind == "question":
                 self._reached.add(name)
             if stored is not None:
@@ -38,7 +49,7 @@ class Waiting(FunctionSteps, Output):
                 return stored
             handles = {"handles": list(self._seen)} if self._seen else {}
             try:
-                step = {"name": name, **fields, **handles, **within_field(self.outer_step())}
+                step = {"name": name, **fields, **place, **handles, **within_field(self.outer_step())}
                 data = outcomes.encode_within(step, RESULT_BYTES_MAX, "it")
             except _json.ENCODE_ERRORS as e:
                 self.reject("invalid_payload", f"the {kind} {name!r} cannot be stored: {e}", name)
@@ -131,12 +142,15 @@ class Waiting(FunctionSteps, Output):
                 if trying is not None:
                     trying.waits.pop(name, None)
 
-    def lingering(self) -> Iterator[Step | None]:
+    def lingering(self, operation: Operation, loop: asyncio.AbstractEventLoop | None) -> Iterator[Step | None]:
         """Yields the step around the caller, or None, again and again while other branches of its
-        function begin steps. It stops once one of them has suspended that function."""
-        outer, begun = self.outer_step(), -1
-        while not self.is_suspended() and begun != (outer or self).begun:
-            begun = (outer or self).begun
+        function go on. It stops once one of them has suspended that function."""
+        outer, turns, since, seen = self.outer_step(), operation.turns, time.monotonic(), None
+        while not self.is_suspended():
+            progress = (outer or self).begun, turns.changes
+            if progress == seen and (self._is_over() or not turns.holds_suspension(operation, loop, since)):
+                return
+            seen = progress
             yield outer
 
     def idleness(self, loop: asyncio.AbstractEventLoop | None, within: Step | None = None) -> Signal | None:
@@ -172,9 +186,7 @@ class Waiting(FunctionSteps, Output):
 
     def _is_replaced(self, question: Stored) -> bool:
         """Reports whether the function that had asked a question without a name asks another now."""
-        own_name = question.name.rpartition(WITHIN)[2] if question.within else question.name
-        unnamed = own_name.startswith(ASK_PREFIX)
-        return unnamed and question.within in self._asked_anew and question.name not in self._reached
+        return is_unnamed_question(question) and question.within in self._asked_anew and question.name not in self._reached
 
     def rest_of_undoing(self) -> Outcome | None:
         """Returns the outcome that asks for another last run, if a branch may have more to undo.

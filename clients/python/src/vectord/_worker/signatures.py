@@ -1,0 +1,163 @@
+"""Digests of the function and the input of a step, by which a replay notices that it pays for
+something else than before, or for the same thing under another name."""
+
+# This module looks into values of any type.
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false, reportUnknownVariableType=false
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import hashlib
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from .._values import fields_of, is_number_class, plain_number
+from .inputs import by_names
+
+ALL = "*"  # in `ignore`
+SKIPPABLE = "-"  # stands for the signature of a step that a replay need not reach
+_PARTLY = "?"  # ends a signature whose digest does not cover the whole input
+
+
+class Digest(NamedTuple):
+    text: str
+    is_whole: bool
+    """False if the value has objects that are no data, such as clients. Only their classes count."""
+
+
+class Signature(NamedTuple):
+    """What a step calls, and with what."""
+
+    text: str
+    """As the server stores it."""
+    arguments: Sequence[str]
+    """The names of those that are compared."""
+    is_new: bool
+    """The program says that the step has not been renamed."""
+
+
+def function_in(signature: str) -> str:
+    return signature.partition(".")[0]
+
+
+def has_whole_input(signature: str) -> bool:
+    return not signature.endswith((_PARTLY, "."))
+
+
+def inputs_differ(a: str, b: str) -> bool:
+    """Reports whether both signatures have the digest of an input, and these differ."""
+    first, second = a.partition(".")[2], b.partition(".")[2]
+    return bool(first and second) and first != second
+
+
+def of_call(
+    task_id: str, function: Any, args: Sequence[Any], kwargs: Mapping[str, Any], ignore: Collection[str], *, is_new: bool
+) -> Signature:
+    """Returns the signature of a function step."""
+    while isinstance(function, functools.partial):
+        function, args, kwargs = function.func, (*function.args, *args), {**function.keywords, **kwargs}
+
+    arguments = by_names(function, args, kwargs)
+    has_state = bool(getattr(function, "__closure__", None)) or hasattr(function, "__self__")
+    if getattr(function, "__name__", "") == "<lambda>":
+        captured = _captured(function)
+        # Steps may change a list or an object, and a replay skips them. So only values count.
+        values = {name: value for name, value in captured.items() if type(value).__hash__ not in (None, object.__hash__)}
+        arguments, has_state = values | arguments, len(values) < len(captured)
+    elif not hasattr(function, "__qualname__"):  # an object that can be called
+        has_state = True
+
+    return _signature(task_id, _name_of(function), arguments, ignore, has_state=has_state, is_new=is_new)
+
+
+def of_child(task_id: str, task: Mapping[str, Any], ignore: Collection[str], *, is_new: bool) -> Signature:
+    """Returns the signature of a child, given in the form of the API."""
+    payload = task.get("payload")
+    fields = payload if isinstance(payload, dict) else fields_of(payload)
+    arguments = {"payload": payload} if fields is None else {str(name): value for name, value in fields.items()}
+    if "text" in task:
+        arguments["text"] = [task["text"], arguments.get("text")]
+
+    function = ascii([task.get("queue", ""), task.get("type", "")])
+    return _signature(task_id, function, arguments, ignore, has_state=False, is_new=is_new)
+
+
+def _signature(
+    task_id: str, function: str, arguments: dict[str, Any], ignore: Collection[str], *, has_state: bool, is_new: bool
+) -> Signature:
+    text = _hash(task_id, function.encode(errors="replace")) + "."
+    if ALL in ignore:
+        return Signature(text, (), is_new)
+
+    compared = {name: value for name, value in arguments.items() if name not in ignore}
+    own = digest_of(compared, task_id)
+    return Signature(text + own.text + ("" if own.is_whole and not has_state else _PARTLY), list(compared), is_new)
+
+
+def digest_of(value: object, salt: str = "") -> Digest:
+    """Returns a digest that is the same for equal data in every process."""
+    writer = _Writer()
+    try:
+        return Digest(_hash(salt, writer.encode(value)), writer.is_whole)
+    except Exception:  # a cycle, or a property that raises: no step fails for the sake of its digest
+        return Digest("", is_whole=False)
+
+
+class _Writer:
+    """Writes values as canonical JSON."""
+
+    def __init__(self) -> None:
+        self.is_whole = True
+
+    def encode(self, value: Any) -> bytes:
+        with contextlib.suppress(TypeError, UnicodeError):  # msgspec sorts only texts and numbers
+            return msgspec.json.encode(value, enc_hook=self._other, order="sorted")
+
+        fields = value if isinstance(value, dict) else fields_of(value)
+        if fields is not None:
+            return b"{%b}" % b",".join(sorted(self.encode(key) + b":" + self.encode(item) for key, item in fields.items()))
+        if isinstance(value, (set, frozenset)):
+            return b"[%b]" % b",".join(sorted(map(self.encode, value)))
+        if isinstance(value, (list, tuple)):
+            return b"[%b]" % b",".join(map(self.encode, value))
+        return ascii(value if isinstance(value, str) else self._opaque(value)).encode()
+
+    def _other(self, value: Any) -> Any:
+        if isinstance(value, str):
+            return str.__str__(value)
+        if is_number_class(type(value)):
+            return plain_number(value)
+        if (fields := fields_of(value)) is not None:
+            return fields
+        return self._opaque(value)
+
+    def _opaque(self, value: Any) -> str:
+        self.is_whole = False
+        return _name_of(value)
+
+
+def _name_of(function: Any) -> str:
+    """Returns what stays the same about a function if it moves. A lambda has only its contents."""
+    if getattr(function, "__name__", "") != "<lambda>":
+        return str(getattr(function, "__qualname__", type(function).__qualname__))
+
+    code = function.__code__
+    constants = [one for one in code.co_consts if isinstance(one, (str, bytes, int, float))]
+    return ascii([code.co_names, code.co_freevars, constants])
+
+
+def _captured(function: Any) -> dict[str, Any]:
+    """Returns the variables and the default arguments of a lambda, which are in effect its input."""
+    code, defaults = function.__code__, function.__defaults__ or ()
+    captured = dict(zip(code.co_varnames[code.co_argcount - len(defaults) :], defaults, strict=False))
+    for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # it has no value yet
+            captured[name] = cell.cell_contents
+    return captured
+
+
+def _hash(salt: str, data: bytes) -> str:
+    return hashlib.sha256(salt.encode() + data).hexdigest()[:16]
