@@ -45,8 +45,7 @@ class FunctionSteps(Replay):
                     operation.turns.line_up(operation, stored.key)
                 self._skip_inner(name)
                 return stored
-            if not self.begun:
-                self._sender.watch(self.announce_tries)
+            self._sender.watch(self.announce_tries)
             self._count_beginning()
             step = self._running[name] = Step(name, stored.failures if stored else 0, operation)
             step.handles = list(self._seen)
