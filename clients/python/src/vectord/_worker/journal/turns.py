@@ -82,6 +82,7 @@ class Turns:
         self._open: dict[Operation, None] = {}
         self._line: list[tuple[Key, int, Operation]] = []  # a heap; entries with outdated keys are skipped
         self._arriving = 0
+        self._awaits_predecessors = not undoing
         self._is_dissolved = False  # see `_dissolve`
         self._places: dict[str, Mapping[str, str]] = {}  # of the waits and children that this run has stored
         self._after: tuple[Key, str] = (_BEFORE_ALL, "")
@@ -90,7 +91,7 @@ class Turns:
         """Counts the steps that were reached, and the turns that were taken."""
         self.peers: set[str] | None = None
         """Set once outcomes have left their first order although the code is the same. It has the
-        functions of the steps that were missing then, or were reached afterwards."""
+        functions of the missing steps that could have begun, and of those reached afterwards."""
 
     # Reaching a step.
 
@@ -194,7 +195,7 @@ class Turns:
             with self._lock:
                 if not self._is_first(operation):
                     continue
-                if not self._misses_step(operation):
+                if not self._misses_step(operation) and (loop is not None or not self._misses_predecessor(operation)):
                     self._hand_out(operation)
                     return
                 pause = operation.pause = Pause(loop, POLL_SECONDS)
@@ -289,17 +290,26 @@ class Turns:
             due.popleft()
         return bool(due) and (operation.key is None or due[0][0] < operation.key)
 
+    def _misses_predecessor(self, operation: Operation) -> bool:
+        """Reports whether the outcome before a stored step is unreached. A thread may end a step before
+        its sibling has started, so that they form no group."""
+        step = self._stored.get(operation.name)
+        before = step and self.unreached.get(step.after)
+        return before is not None and self._awaits_predecessors and before.version == self._version and _is_expected(before)
+
     def _give_up_order(self, operation: Operation) -> None:
         """Lets the group of an operation make nobody wait any more. Stored outcomes have no effect,
         so that is harmless until something new begins."""
         with self._lock:
+            self._awaits_predecessors = False
             if not self._misses_step(operation):
                 return
 
             key, due = operation.key or _BEFORE_ALL, self._due.pop(operation.group)
             missing = [step for after, step in due if after < key and step.name in self.unreached]
-            if functions := {signatures.function_in(step.signature) for step in missing if step.version == self._version}:
-                self.peers = (self.peers or set()) | functions
+            if own := [step for step in missing if step.version == self._version]:
+                could_begin = (step for step in own if step.after not in self.unreached)
+                self.peers = (self.peers or set()) | {signatures.function_in(step.signature) for step in could_begin}
 
 
 def _patience(loop: asyncio.AbstractEventLoop | None) -> float:
@@ -310,6 +320,11 @@ def _is_stored(operation: Operation) -> bool:
     return operation.key is not None and operation.key[0] < _FIRST_ORDER_OF_RUN
 
 
+def _is_expected(step: Stored) -> bool:
+    """Reports whether the same code must reach a step again. A question without a name may change."""
+    return step.signature != signatures.SKIPPABLE and not is_unnamed_question(step)
+
+
 def _by_group(stored: dict[str, Stored]) -> dict[str, collections.deque[tuple[Key, Stored]]]:
     """Returns the steps that a replay must reach, by their groups, each with the key of the outcome
     after which it has begun, and in that order."""
@@ -317,8 +332,7 @@ def _by_group(stored: dict[str, Stored]) -> dict[str, collections.deque[tuple[Ke
     for step in stored.values() if groups else ():
         members, after = groups.get(step.beside or step.name), _key_of_after(step, stored)
         was_given_up = derived_name(step.name, GIVEN_UP) in stored
-        may_be_gone = was_given_up or is_unnamed_question(step) or step.signature == signatures.SKIPPABLE
-        if members is not None and after is not None and not may_be_gone:
+        if members is not None and after is not None and _is_expected(step) and not was_given_up:
             members.append((after, step))
     return {name: collections.deque(sorted(members, key=lambda one: one[0])) for name, members in groups.items()}
 
