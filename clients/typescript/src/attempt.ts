@@ -303,6 +303,10 @@ export class Attempt implements StepsOwner {
         return this.undoing && this.closed === functionEnded && !this.interrupted && this.active;
     }
 
+    get isDecided(): boolean {
+        return this.verdict !== undefined && !this.isStillUndoing;
+    }
+
     /** Adds a line to the task's log, also during a replay. */
     warn(message: string): void {
         this.outbox.log(stringify({log: shorten(message, logBytesMax), level: 'warning'}));

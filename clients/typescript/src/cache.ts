@@ -1,3 +1,4 @@
+import {canonical} from './json.js';
 import type {Leased} from './leased.js';
 import {pathOf} from './transport.js';
 
@@ -5,6 +6,9 @@ const cacheBytesMax = 256 << 20;
 const cacheAgeMaxMs = 3_600_000;
 const stepBytes = 512; // that a step needs besides its result
 const rangesMax = 100; // in a request
+
+export const separator = ' > '; // between the names of an outer step and of an inner one
+export const askPrefix = 'ask '; // of the names of questions that the function has not named
 
 /** A step as the server stores it, with the names of the API. */
 export interface StoredStep {
@@ -23,16 +27,31 @@ export interface StoredStep {
     ended_at?: string;
     task_id?: string;
     queue?: string; // of the child
+    after?: string | undefined;
+    beside?: string | undefined;
+    signature?: string;
+    version?: string;
+    order?: number;
+
+    // The worker adds these.
+    rank?: number; // the place of its outcome among all that have ended
+    hasInner?: boolean;
+    shownInput?: string; // as canonical JSON, and only for a step without a signature
 }
 
 export const hasEnded = ({status}: StoredStep): boolean => status !== 'running' && status !== 'waiting';
 
+/** Reports whether a step is a question that the function has not named. */
+export function isUnnamedQuestion({kind, name, within}: StoredStep): boolean {
+    return kind === 'question' && (within ? name.split(separator).at(-1)! : name).startsWith(askPrefix);
+}
+
 /** The steps of one task that a worker has fetched. They do not change while its function runs. */
 export class KnownSteps {
     readonly byName = new Map<string, StoredStep>();
-    /** The function steps that have ended, the earliest first. */
-    history: StoredStep[] = [];
     bytes = 0;
+    private history: StoredStep[] = []; // the steps that have ended, the earliest first
+    private levels = new Map<string | undefined, StoredStep[]>(); // by their outer steps
     private task = {epoch: 0, steps: 0}; // at the last update
 
     /** Reports whether the steps that had ended are still the same. */
@@ -46,8 +65,13 @@ export class KnownSteps {
         return !outer || (!hasEnded(outer) && !outer.until && this.isReached(outer));
     }
 
+    /** Returns the steps of an outer step's function, or without one, those of the task's. */
+    within(outer: string | undefined): readonly StoredStep[] {
+        return this.levels.get(outer) ?? [];
+    }
+
     /** Fetches the steps that are new, or may have changed. */
-    async update({task_id: id, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
+    async update({task_id: id, attempt, steps = 0, steps_epoch: epoch = 0}: Leased, fetch: <T>(path: string) => Promise<T>): Promise<void> {
         const open = [...this.byName.values()].filter((step) => !hasEnded(step) || (step.status === 'failed' && !step.handled_by));
         const gaps = [...open.map(({number = 0}) => number), this.task.steps + 1].sort((a, b) => a - b);
         const ranges = gaps.map((gap, i) => [(gaps[i - 1] ?? 0) + 1, gap - 1] as const).filter(([from, to]) => from <= to);
@@ -55,16 +79,30 @@ export class KnownSteps {
         for (const {name} of open) this.remove(name);
         const added: StoredStep[] = [];
         for (let after: number | null = gaps[0]! <= steps ? 0 : null; after !== null; ) {
-            const page: {steps: StoredStep[]; next_after?: number | null} = await fetch(`${pathOf('tasks', id)}/steps?after=${after}&known=${known}`);
+            const page: {steps: StoredStep[]; next_after?: number | null} = await fetch(`${pathOf('tasks', id)}/steps?after=${after}&known=${known}&attempt=${attempt}`);
             for (const step of page.steps) added.push(this.add(step));
             after = page.next_after ?? null;
         }
         const kept = this.history.filter((step) => this.byName.get(step.name) === step);
-        this.history = [...kept, ...added.filter((step) => step.kind === 'function' && hasEnded(step))].sort(byEnd);
+        this.history = [...kept, ...added.filter(hasEnded)].sort(byOrder);
         this.task = {epoch, steps};
+        this.index();
+    }
+
+    private index(): void {
+        for (const [rank, step] of this.history.entries()) step.rank = rank;
+
+        this.levels = new Map();
+        for (const step of this.byName.values()) {
+            if (!this.levels.has(step.within)) this.levels.set(step.within, []);
+            this.levels.get(step.within)!.push(step);
+            const outer = step.within === undefined ? undefined : this.byName.get(step.within);
+            if (outer) outer.hasInner = true;
+        }
     }
 
     private add({input, question, ...step}: StoredStep & {input?: unknown; question?: unknown}): StoredStep {
+        if (input !== undefined && step.kind === 'function' && !step.version) step.shownInput = canonical(input);
         this.remove(step.name);
         this.byName.set(step.name, step);
         this.bytes += sizeOf(step);
@@ -78,8 +116,8 @@ export class KnownSteps {
     }
 }
 
-const sizeOf = (step: StoredStep) => stepBytes + (step.result_bytes ?? 0);
-export const byEnd = (a: StoredStep, b: StoredStep) => Date.parse(a.ended_at!) - Date.parse(b.ended_at!) || a.number! - b.number!;
+const sizeOf = (step: StoredStep) => stepBytes + (step.result_bytes ?? 0) + (step.shownInput?.length ?? 0) + (step.type?.length ?? 0);
+const byOrder = (a: StoredStep, b: StoredStep) => (a.order ?? 0) - (b.order ?? 0) || Date.parse(a.ended_at!) - Date.parse(b.ended_at!) || a.number! - b.number!;
 
 /** Keeps the steps of tasks between their runs, and evicts the least recently used ones. */
 export class StepCache {

@@ -1,4 +1,5 @@
-const nodeCrypto = () => globalThis.process?.getBuiltinModule?.('node:crypto');
+let builtin: typeof import('node:crypto') | undefined;
+const nodeCrypto = () => (builtin ??= globalThis.process?.getBuiltinModule?.('node:crypto'));
 
 /** Returns the first 16 hex digits of the SHA-256 of a text. */
 export async function digest(text: string): Promise<string> {

@@ -41,7 +41,7 @@ export {ChildFailed, Fail, NotForMe, Retry, type RetryOptions, StepFailed, Suspe
 export type {StopOptions} from './progress.js';
 export type {Purge} from './purge.js';
 export type {Agents, Queues} from './queues.js';
-export type {AskOptions, Child, ChildOptions, DelegateOptions, LogLevel, ReceiveOptions, RunningTask, StepOptions, WaitFor} from './running.js';
+export type {AskOptions, Child, ChildOptions, DelegateOptions, LogLevel, ReceiveOptions, ReplayOptions, RunningTask, StepOptions, WaitFor} from './running.js';
 export {currentTask} from './running.js';
 export type {Runs} from './runs.js';
 export type {ScheduleOptions, Schedules} from './schedules.js';

@@ -1,9 +1,9 @@
+import {askPrefix, separator} from './cache.js';
 import {digestNow} from './digest.js';
 import {byteLength, isName, shorten} from './limits.js';
+import type {Turns} from './turns.js';
 
-const separator = ' > '; // between the names of an outer step and of an inner one
 const innerNameBytesMax = 100; // which leaves room for the names that are derived from it
-const askPrefix = 'ask '; // of the names of questions that the function has not named
 
 /**
  * A function that may have steps: that of the task, or that of an outer step, whose options say
@@ -22,12 +22,16 @@ export class Level {
     private readonly asked = new Map<string, number>(); // how often this call has asked each question
 
     /** @param step The stored name of the outer step; undefined for the task's function. */
-    constructor(readonly step?: string) {}
+    constructor(
+        readonly turns: Turns,
+        readonly step?: string,
+    ) {}
 
     /** Lets the next try of the outer step use the same names. */
     restart(): void {
         this.used.clear();
         this.asked.clear();
+        this.turns.restart();
     }
 
     suspend(): void {
@@ -50,10 +54,4 @@ export class Level {
         this.asked.set(digest, count);
         return this.fullName(askPrefix + digest + (count > 1 ? ` ${count}` : ''));
     }
-}
-
-/** Reports whether the name of a stored question comes from `nameQuestion`. */
-export function isUnnamed({name, within}: {name: string; within?: string}): boolean {
-    const ownName = within ? name.split(separator).at(-1)! : name;
-    return ownName.startsWith(askPrefix);
 }

@@ -7,7 +7,8 @@ import {canonical, parse, stringify, toServer} from './json.js';
 import {encode, questionBytesMax} from './limits.js';
 import {checked} from './options.js';
 import {Fail} from './outcomes.js';
-import type {AskOptions, DelegateOptions, ReceiveOptions, WaitFor} from './running.js';
+import type {AskOptions, DelegateOptions, ReceiveOptions, ReplayOptions, WaitFor} from './running.js';
+import {checkReplayOptions} from './signatures.js';
 import {type NewTask, taskBody} from './tasks.js';
 
 /** A step that is no function, with the fields that the API takes for it. */
@@ -16,21 +17,31 @@ export interface Opening {
     fields: {type?: string} & Record<string, unknown>;
 }
 
+/** The opening of a child, with what its signature needs. */
+export interface ChildOpening extends Opening {
+    task: NewTask & {queue?: string};
+    options: ReplayOptions;
+}
+
 const wholeMs = (duration: Duration) => checked(() => Math.max(1, Math.ceil(toMilliseconds(duration))));
 const timeoutOf = ({timeout}: {timeout?: Duration}) => timeout !== undefined && {timeout_ms: wholeMs(timeout)};
 
 export const sleeping = (duration: Duration): Opening => ({kind: 'sleep', fields: {sleep_ms: wholeMs(duration)}});
 export const receiving = (options: ReceiveOptions): Opening => ({kind: 'message', fields: {topic: options.topic || 'default', ...timeoutOf(options)}});
 
-export const spawning = (task: NewTask): Opening => ({kind: 'task', fields: {task: toServer(taskBody(task))}});
+export function spawning({ignore, renamedFrom, isNew, ...task}: NewTask & ReplayOptions): ChildOpening {
+    const options = {ignore, renamedFrom, isNew};
+    checked(() => checkReplayOptions(options));
+    return {kind: 'task', fields: {task: toServer(taskBody(task))}, task, options};
+}
 
-export function delegating(name: string, job: string, options: DelegateOptions): Opening {
+export function delegating(name: string, job: string, options: DelegateOptions): ChildOpening {
     if (typeof job !== 'string' || !job || 'text' in options || 'vector' in options) {
         throw new Fail(`the step ${name} needs a job in words, and no other text or vector`, {code: 'invalid_step'});
     }
 
-    const {kind, fields} = spawning({...options, text: job, payload: options.payload ?? job});
-    return {kind, fields: {...fields, delegate: true}};
+    const opening = spawning({...options, text: job, payload: options.payload ?? job});
+    return {...opening, fields: {...opening.fields, delegate: true}};
 }
 
 export async function asking(question: unknown, options: AskOptions): Promise<Opening> {

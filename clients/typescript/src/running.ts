@@ -146,7 +146,7 @@ export type LogLevel = (typeof logLevels)[number];
  * 1, 2, 4 and 8 seconds. It is not retried after a `Fail`, or after an error with an HTTP status
  * such as 400, which would come again. The Retry-After header of an error counts like a `Retry`.
  */
-export interface StepOptions {
+export interface StepOptions extends ReplayOptions {
     /** How often the step is tried again. 0 lets the function see the first error. */
     retries?: number;
     /** The pause before the first retry. The later ones grow. */
@@ -167,13 +167,26 @@ export interface StepOptions {
      * starts over and finds them. Once it has returned, later runs skip all of it.
      */
     hasSteps?: boolean;
-    /** What the console shows with the step, if it has at most 8 KiB as JSON. */
+    /**
+     * What the step works on. If the same version of the code gives a finished step another input,
+     * the task is parked. The console shows it, if it has at most 8 KiB as JSON.
+     */
     input?: unknown;
     /**
      * Checks and converts the stored result, for example with a schema of Zod. If it throws for the
      * result of an earlier run, the task is parked.
      */
     parse?: (result: unknown) => unknown;
+}
+
+/** Answers the doubts that would park a task. The input of a child is its payload. */
+export interface ReplayOptions {
+    /** The fields of the input that may differ from run to run, such as a time. */
+    ignore?: readonly string[];
+    /** The step's earlier name. A task that has a step with that name goes on with it. */
+    renamedFrom?: string;
+    /** This is no renamed step, although another one has the same function and input. */
+    isNew?: boolean;
 }
 
 export interface AskOptions {
@@ -211,7 +224,7 @@ export interface Child<Result = unknown> {
 
 type ResultIn<C> = C extends Child<infer Result> ? Result : never;
 
-export interface ChildOptions extends Omit<TaskOptions, 'type' | 'idempotencyKey' | 'dependsOn' | 'onDependencyFailure'> {
+export interface ChildOptions extends Omit<TaskOptions, 'type' | 'idempotencyKey' | 'dependsOn' | 'onDependencyFailure'>, ReplayOptions {
     /** The default is the queue of the parent. */
     queue?: string;
 }

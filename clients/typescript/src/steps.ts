@@ -1,22 +1,22 @@
-import {byEnd, hasEnded, KnownSteps, type StoredStep} from './cache.js';
+import {hasEnded, isUnnamedQuestion, KnownSteps, type StoredStep} from './cache.js';
 import type {StepContext} from './context.js';
 import {digest} from './digest.js';
-import {type Duration, sleep, soon} from './duration.js';
+import {type Duration, soon} from './duration.js';
 import {TaskCancelled} from './errors.js';
 import {copy, stringify} from './json.js';
-import {isUnnamed, Level} from './level.js';
+import {Level} from './level.js';
 import {encode, isName, resultBytesMax, stepNameBytesMax} from './limits.js';
-import {asking, delegating, type Opening, openingOf, receiving, sleeping, spawning} from './openings.js';
+import {asking, type ChildOpening, delegating, type Opening, openingOf, receiving, sleeping, spawning} from './openings.js';
 import {checked, refuseUnknown} from './options.js';
 import {ChildFailed, Fail, isStored, type Outcome, outcome, StepFailed} from './outcomes.js';
-import type {AskOptions, Child, DelegateOptions, ReceiveOptions, StepOptions, WaitFor} from './running.js';
+import type {AskOptions, Child, DelegateOptions, ReceiveOptions, ReplayOptions, StepOptions, WaitFor} from './running.js';
+import {checkReplayOptions, replayOptions, Signature, without} from './signatures.js';
 import type {NewTask} from './tasks.js';
 import {messageOf} from './thrown.js';
 import {checkStepOptions, Tries, type TriesOwner} from './tries.js';
+import {type Operation, Turns, type TurnsOwner} from './turns.js';
 
-const patienceMs = 500; // how long a replay waits for another branch to reach an earlier step
-
-const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse', 'hasSteps'];
+const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse', 'hasSteps', ...replayOptions];
 const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'details', 'audience', 'timeout'];
 const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 
@@ -24,18 +24,18 @@ const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 const mustWait = Symbol('mustWait');
 
 /** An operation of the function at a level. */
-type Work<T> = (level: Level) => Promise<T | typeof mustWait>;
+interface Call extends Operation {
+    readonly level: Level;
+}
+
+type Work<T> = (call: Call) => Promise<T | typeof mustWait>;
 
 /** What the steps need of their attempt: whether they may start, and the ways to end it. */
-export interface StepsOwner extends TriesOwner {
+export interface StepsOwner extends TriesOwner, TurnsOwner {
     readonly id: string;
     readonly queue: string;
-    /** Why no step starts any more. */
-    readonly closed: Error | undefined;
     /** This is the last run of a task that was stopped. */
     readonly undoing: boolean;
-    /** The function of a last run has ended, but its branches may have more to undo. */
-    readonly isStillUndoing: boolean;
     /** The level of the outer step from whose function the caller comes, if any. */
     readonly level: Level | undefined;
 
@@ -74,15 +74,13 @@ export class Steps {
     /** A last run has got `TaskCancelled`, so the task cannot complete. */
     wasStopped = false;
 
-    private readonly top = new Level();
+    private readonly top: Level;
     private readonly used = new Set<string>(); // names in this run, of all levels
     private readonly begun = new Map<string, Promise<unknown>>(); // inner steps of this run, see `once`
     private readonly spawned = new Set<string>();
     private readonly seen = new Set<string>(); // failed steps whose errors the function has got, unless handled
     private readonly askedAnew = new Set<string | undefined>(); // `Level.step` of new questions without a name
     private replays: number; // stored steps that this run has not reached; 0 once it has got beyond them
-    private readonly due: Set<StoredStep>; // function steps whose outcomes it has not got, the earliest first
-    private readonly dueErrors: Set<StoredStep>; // handled errors that it has not got, in their first order
 
     private busy = 0; // operations that run a function or talk to the server
     private idleListeners: (() => void)[] = [];
@@ -93,10 +91,8 @@ export class Steps {
         private readonly attempt: StepsOwner,
         private readonly known = new KnownSteps(),
     ) {
-        const reached = [...known.byName.values()].filter((step) => known.isReached(step));
-        this.replays = reached.filter(hasEnded).length;
-        this.due = new Set(known.history.filter((step) => known.isReached(step)));
-        this.dueErrors = new Set(reached.filter((step) => step.handled_by).sort(byHandling));
+        this.top = this.newLevel(undefined);
+        this.replays = [...known.byName.values()].filter((step) => hasEnded(step) && known.isReached(step)).length;
     }
 
     /** An earlier run has been where the function is now. */
@@ -116,21 +112,29 @@ export class Steps {
 
     step(ownName: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
         this.triedUndo ||= options?.undo === true;
-        return this.perform(`the step ${ownName}`, async (level) => {
-            const name = level.fullName(ownName);
-            if (typeof run !== 'function') throw new Fail(`the step ${name} needs a function, such as () => fetch(url)`, {code: 'invalid_step'});
+        return this.perform(`the step ${ownName}`, async (call) => {
+            const {level, level: {turns}} = call;
+            if (typeof run !== 'function') throw new Fail(`the step ${ownName} needs a function, such as () => fetch(url)`, {code: 'invalid_step'});
             checked(() => {
-                refuseUnknown(`the step ${name}`, options, stepOptions);
+                refuseUnknown(`the step ${ownName}`, options, stepOptions);
                 checkStepOptions(options);
+                checkReplayOptions(options);
             });
-            const stored = this.claim(level, name, 'function', options.undo);
-            if (stored && this.due.has(stored)) await this.takeTurn(this.due, stored);
-            if (stored?.status === 'failed') await this.takeTurn(this.dueErrors, stored);
+
+            const name = this.nameOf(level, ownName, options);
+            turns.enter(call, name);
+            const stored = this.claim(level, name, 'function');
+            if (this.attempt.undoing && !options.undo && !(stored && hasEnded(stored))) await this.refuseInLastRun(call, name);
+
+            const signature = new Signature(this.attempt.id, run, options.input, options);
+            if (stored && signature.isComparable(stored)) await this.compare(call, signature, stored);
 
             const isSettled = stored && (hasEnded(stored) || stored.until);
-            const step = isSettled ? stored : await this.once(level, name, () => this.try(level, name, run, options, stored));
+            const step = isSettled ? stored : await this.once(level, name, () => this.try(call, run, options, signature, stored));
             if (step === mustWait) return mustWait;
-            if (!step || !hasEnded(step)) return this.waitsFor([name]);
+            if (!step || !hasEnded(step)) return this.waitsFor(call, [name]);
+
+            await turns.take(call, [step]);
             const result = this.outcomeOf(step);
             try {
                 return options.parse ? await options.parse(result) : result;
@@ -143,24 +147,55 @@ export class Steps {
 
     /** Returns undefined if the step waits for its next try, and `mustWait` for an inner wait. */
     private async try(
-        {step: within}: Level,
-        name: string,
+        call: Call,
         run: (context: StepContext) => unknown,
         options: StepOptions,
+        signature: Signature,
         stored?: StoredStep,
     ): Promise<StoredStep | undefined | typeof mustWait> {
+        const {name, level: {step: within, turns}} = call;
         const handles = [...this.seen];
         if (this.unawaited.size > 0) await this.refuseUnawaited(`the step ${name}`);
-        const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
-        const level = options.hasSteps ? new Level(name) : undefined;
-        const tries = new Tries(this.attempt, {name, run, options, idempotencyKey, handles, within, level}, stored?.failures ?? 0);
+        const text = await signature.text();
+        if (!turns.isLive) await this.start(call, 'function', stored ? undefined : signature, text);
 
-        const step = await new Promise<StoredStep | undefined | typeof mustWait>((resolve, reject) => {
+        const place = {within, after: call.after, beside: call.beside, signature: text};
+        const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
+        const level = options.hasSteps ? this.newLevel(name) : undefined;
+        const tries = new Tries(this.attempt, {name, run, options, idempotencyKey, handles, place, level}, stored?.failures ?? 0);
+
+        const step = await turns.run(new Promise<StoredStep | undefined | typeof mustWait>((resolve, reject) => {
             if (level) level.onSuspend = () => resolve(mustWait);
             tries.run().then(resolve, reject);
-        });
+        }));
         for (const handled of handles) this.seen.delete(handled);
+        if (typeof step === 'object') step.beside = place.beside;
         return step;
+    }
+
+    private newLevel(outer: string | undefined): Level {
+        return new Level(new Turns(this.attempt, this.known.within(outer)), outer);
+    }
+
+    /** Returns the stored name of a function step or a child. */
+    private nameOf(level: Level, ownName: string, {renamedFrom}: ReplayOptions): string {
+        const name = level.fullName(ownName);
+        const earlier = renamedFrom && level.fullName(renamedFrom);
+        return earlier && !this.known.byName.has(name) && this.known.byName.has(earlier) ? earlier : name;
+    }
+
+    /** Parks the task if a stored step had another input. */
+    private async compare({level}: Call, signature: Signature, stored: StoredStep): Promise<void> {
+        const misfit = await level.turns.prepare(signature.misfit(stored, level.turns));
+        if (misfit) this.attempt.park(misfit, stored.name);
+    }
+
+    /** Resolves when a step or a child may begin. Without a signature, it has begun before. */
+    private async start({name, level: {turns}}: Call, kind: StoredStep['kind'], signature: Signature | undefined, text: string): Promise<void> {
+        const own = this.attempt.undoing ? undefined : signature; // a parked last run would undo nothing
+        const doubt = await turns.start(() => own && (own.doubtAboutName(name, kind, text, turns) ?? turns.doubtAboutPath(text)));
+        if (doubt) this.attempt.park(doubt.message, doubt.step);
+        if (this.attempt.isDecided) await this.attempt.refuse();
     }
 
     /** Begins a step, unless an earlier try of its outer step has done so in this run. */
@@ -172,22 +207,6 @@ export class Steps {
             this.begun.set(name, begin());
         }
         return this.begun.get(name) as Promise<T>;
-    }
-
-    /**
-     * Resolves when the function has got the outcomes that came before that of a stored step. So
-     * the same step wins a `Promise.race` in each run, and the same error ends a `Promise.all`. A
-     * step that is not among the due ones comes after all of them.
-     */
-    private async takeTurn(due: Set<StoredStep>, step: StoredStep): Promise<void> {
-        const isNext = () => due.size === 0 || due.values().next().value === step;
-        for (const end = performance.now() + patienceMs; !isNext() && performance.now() < end; ) await (this.busy > 1 ? soon() : sleep(1));
-        for (const earlier of due) {
-            if (earlier === step) break;
-            due.delete(earlier); // the function no longer has that step
-        }
-        if (this.busy > 1) await soon(); // lets the previous outcome arrive
-        due.delete(step);
     }
 
     /** Keeps `if (task.ask('Pay?')) await task.step('pay', …)` from paying without an answer. */
@@ -209,56 +228,74 @@ export class Steps {
     // Children.
 
     spawn(name: string, task: NewTask): Promise<Child> {
-        return this.perform(`the child ${name}`, (level) => this.submit(level, name, spawning(task)));
+        return this.perform(`the child ${name}`, (call) => this.submit(call, name, spawning(task), {isOpen: false}));
     }
 
     call(name: string, task: NewTask): Promise<unknown> {
-        return this.wait(`the child ${name}`, async (level) => this.resultOf(await this.submit(level, name, spawning(task))));
+        return this.wait(`the child ${name}`, async (call) => this.resultOf(call, await this.submit(call, name, spawning(task))));
     }
 
     delegate(name: string, job: string, options: DelegateOptions = {}): Promise<unknown> {
-        return this.wait(`the child ${name}`, async (level) => {
-            const child = await this.submit(level, name, delegating(name, job, options));
-            return this.resultOf(child);
+        return this.wait(`the child ${name}`, async (call) => {
+            const child = await this.submit(call, name, delegating(name, job, options));
+            return this.resultOf(call, child);
         });
     }
 
     gather(children: Iterable<Child>): Promise<unknown[]> {
-        return this.wait('gather', async () => {
-            const outcomes = await this.outcomesOf([...children]);
+        return this.wait('gather', async (call) => {
+            const outcomes = await this.join(call, [...children]);
             return outcomes === mustWait ? mustWait : valuesOf(outcomes);
         });
     }
 
     settled(children: Iterable<Child>): Promise<PromiseSettledResult<unknown>[]> {
-        return this.wait('settled', async () => this.outcomesOf([...children]));
+        return this.wait('settled', async (call) => this.join(call, [...children]));
     }
 
-    private async submit(level: Level, ownName: string, opening: Opening): Promise<Child> {
-        const name = level.fullName(ownName);
-        const step = await this.open(level, name, opening);
+    private async submit(call: Call, ownName: string, {kind, fields, task, options}: ChildOpening, {isOpen = true} = {}): Promise<Child> {
+        const {level, level: {turns}} = call;
+        const name = this.nameOf(level, ownName, options);
+        turns.enter(call, name, {isOpen});
+        const stored = this.claim(level, name, kind);
+        if (!stored && this.attempt.undoing) await this.refuseInLastRun(call, name);
+
+        const code = JSON.stringify([task.type, task.queue ?? this.attempt.queue]);
+        const signature = new Signature(this.attempt.id, code, [without(task.payload, options.ignore), task.text], options);
+        if (stored && signature.isComparable(stored)) await this.compare(call, signature, stored);
+
+        const step = stored ?? (await this.once(level, name, () => this.store(call, name, {kind, fields}, signature)));
         this.spawned.add(name);
         return {name, id: step.task_id as string};
     }
 
-    private async resultOf(child: Child): Promise<unknown> {
-        const outcomes = await this.outcomesOf([child]);
+    private async resultOf(call: Call | undefined, child: Child): Promise<unknown> {
+        const outcomes = await this.outcomesOf(call, [child]);
         return outcomes === mustWait ? mustWait : valuesOf(outcomes)[0];
     }
 
-    private async outcomesOf(children: readonly Child[]): Promise<PromiseSettledResult<unknown>[] | typeof mustWait> {
+    /** Waits for children that `spawn` has submitted. */
+    private async join(call: Call, children: readonly Child[]): Promise<PromiseSettledResult<unknown>[] | typeof mustWait> {
         if (!children.every((child) => this.spawned.has(child?.name))) {
             throw new Fail('gather takes the children that `await task.spawn(…)` returns', {code: 'invalid_step'});
         }
+        if (children.length === 0) return [];
+
+        call.level.turns.enter(call, children[0]!.name);
+        return this.outcomesOf(call, children);
+    }
+
+    /** Takes no turn if the call has had its own, in a race. */
+    private async outcomesOf(call: Call | undefined, children: readonly Child[]): Promise<PromiseSettledResult<unknown>[] | typeof mustWait> {
         const found = children.map(({name}) => this.known.byName.get(name));
         const open = children.filter((_, i) => !found[i] || !hasEnded(found[i]));
         // Also a last run waits, so that the children have stopped before their work is undone.
-        if (open.length > 0) return this.waitsFor(open.map(({name}) => name));
+        if (open.length > 0) return this.waitsFor(call, open.map(({name}) => name));
         const steps = found as StoredStep[];
-        const failed = steps.filter(({status}) => status !== 'completed');
-        const unhandled = failed.filter((step) => !step.handled_by);
+        await call?.level.turns.take(call, steps);
+
+        const unhandled = steps.filter((step) => step.status !== 'completed' && !step.handled_by);
         if (this.attempt.undoing && unhandled.length > 0) this.stopLastRun();
-        for (const step of failed.sort(byHandling)) if (this.dueErrors.size > 0) await this.takeTurn(this.dueErrors, step);
         for (const {name} of unhandled) this.seen.add(name);
         return steps.map(({name, task_id: id = '', queue, status, result = null, error = {code: 'failed'}}) =>
             status === 'completed'
@@ -269,41 +306,44 @@ export class Steps {
     // Other waits.
 
     sleep(name: string, duration: Duration): Promise<void> {
-        return this.guardedWait(`the sleep ${name}`, async (level) => {
-            const step = await this.open(level, level.fullName(name), sleeping(duration));
-            return (await this.endOf(step)) === mustWait ? mustWait : undefined;
+        return this.guardedWait(`the sleep ${name}`, async (call) => {
+            const end = await this.waitOnce(call, call.level.fullName(name), sleeping(duration));
+            return end === mustWait ? mustWait : undefined;
         });
     }
 
     ask(question: unknown, options: AskOptions = {}): Promise<unknown> {
-        return this.guardedWait('a question', async (level) => {
+        return this.guardedWait('a question', async (call) => {
+            const {level} = call;
             checked(() => refuseUnknown('a question', options, askOptions));
-            const opening = await asking(question, options);
+            const opening = await level.turns.prepare(asking(question, options));
             const name = options.name === undefined ? this.nameQuestion(level, opening) : level.fullName(options.name);
-            return this.endOf(await this.open(level, name, opening));
+            return this.waitOnce(call, name, opening);
         });
     }
 
     receive(name: string, options: ReceiveOptions = {}): Promise<unknown> {
-        return this.guardedWait(`the message ${name}`, async (level) => {
+        return this.guardedWait(`the message ${name}`, async (call) => {
             checked(() => refuseUnknown(`the message ${name}`, options, receiveOptions));
-            return this.endOf(await this.open(level, level.fullName(name), receiving(options)));
+            return this.waitOnce(call, call.level.fullName(name), receiving(options));
         });
     }
 
     first(ownName: string, waits: Readonly<Record<string, WaitFor>>): Promise<{key: string; value: unknown}> {
-        return this.guardedWait(`the step ${ownName}`, async (level) => {
-            const name = level.fullName(ownName);
+        return this.guardedWait(`the step ${ownName}`, async (call) => {
+            const {turns} = call.level;
+            const name = call.level.fullName(ownName);
+            turns.enter(call, name);
             const members = await Promise.all(Object.entries(waits ?? {}).map(async ([key, wait]) => {
                 if (this.spawned.has((wait as Child)?.name)) return {key, name: (wait as Child).name, child: wait as Child};
-                return {key, name: `${name}/${key}`, step: await this.open(level, `${name}/${key}`, await openingOf(key, wait))};
+                return {key, name: `${name}/${key}`, step: await this.open(call, `${name}/${key}`, await turns.prepare(openingOf(key, wait)))};
             }));
             if (members.length === 0) throw new Fail(`the step ${name} waits for nothing`, {code: 'invalid_step'});
-            const first = await this.endOf(await this.open(level, name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
+            const first = await this.endOf(call, await this.open(call, name, {kind: 'race', fields: {race: members.map((member) => member.name)}}));
             if (first === mustWait) return mustWait;
             const {key, child, step} = members.find((member) => member.name === first) ??
                 this.attempt.park(`the step ${stringify(name)} no longer waits for ${stringify(first)}, which came first`, name);
-            const value = await (child ? this.resultOf(child) : this.endOf(step));
+            const value = child ? await this.resultOf(undefined, child) : this.outcomeOf(step);
             return value === mustWait ? mustWait : {key, value};
         });
     }
@@ -314,29 +354,54 @@ export class Steps {
         return name;
     }
 
-    /** Returns a step that is no function. It stores the step unless an earlier run has done so. */
-    private async open(level: Level, name: string, {kind, fields}: Opening): Promise<StoredStep> {
-        const stored = this.claim(level, name, kind);
-        if (stored && stored.type !== fields.type) this.attempt.park(`the step ${stringify(name)} has asked another question before`, name);
-        return stored ?? this.once(level, name, () => this.store(name, {kind, fields: {...fields, within: level.step}}));
+    private async waitOnce(call: Call, name: string, opening: Opening): Promise<unknown> {
+        call.level.turns.enter(call, name);
+        return this.endOf(call, await this.open(call, name, opening));
     }
 
-    private async store(name: string, {kind, fields}: Opening): Promise<StoredStep> {
+    /** Returns the step of a wait. It stores the step unless an earlier run has done so. */
+    private async open(call: Call, name: string, opening: Opening): Promise<StoredStep> {
+        const stored = this.claim(call.level, name, opening.kind);
+        if (stored && stored.type !== opening.fields.type) this.attempt.park(`the step ${stringify(name)} has asked another question before`, name);
+        if (!stored && this.attempt.undoing) await this.refuseInLastRun(call, name);
+        return stored ?? this.once(call.level, name, () => this.store(call, name, opening));
+    }
+
+    /** Only a child has a signature. */
+    private async store(call: Call, name: string, {kind, fields}: Opening, signature?: Signature): Promise<StoredStep> {
+        const {step: within, turns} = call.level;
         const handles = [...this.seen];
-        const what = `the ${kind === 'task' ? 'child' : kind} ${name}`;
-        const json = checked(() => encode(what, {name, ...fields, ...(handles.length > 0 && {handles})}, resultBytesMax), 'invalid_payload');
-        if (kind === 'task' && this.unawaited.size > 0) await this.refuseUnawaited(what);
-        const {childId} = await this.attempt.store(name, json, kind === 'task');
+        const what = `the ${signature ? 'child' : kind} ${name}`;
+        const step = {name, ...fields, within, ...(handles.length > 0 && {handles})};
+        const json = checked(() => encode(what, step, resultBytesMax), 'invalid_payload'); // before the function can change it
+
+        if (signature && this.unawaited.size > 0) await this.refuseUnawaited(what);
+        const text = await signature?.text();
+        if (text && !turns.isLive) await this.start(call, kind, signature, text);
+
+        const place = JSON.stringify({after: call.after, beside: call.beside, signature: text}).slice(1, -1);
+        const storing = turns.run(this.attempt.store(name, place ? `{${place},${json.slice(1)}` : json, kind === 'task'));
+        const {childId} = await (turns.isOpen(call) ? storing : turns.prepare(storing));
         for (const handled of handles) this.seen.delete(handled);
         return {name, kind, status: 'waiting', task_id: childId};
     }
 
     /** Returns the outcome of a step from `open`, or `mustWait`. */
-    private async endOf(step: StoredStep): Promise<unknown> {
-        if (step.status === 'failed') await this.takeTurn(this.dueErrors, step);
-        if (hasEnded(step)) return this.outcomeOf(step);
-        if (this.attempt.undoing) this.stopLastRun();
-        return this.waitsFor([step.name]);
+    private async endOf(call: Call, step: StoredStep): Promise<unknown> {
+        if (hasEnded(step)) {
+            await call.level.turns.take(call, [step]);
+            return this.outcomeOf(step);
+        }
+        if (!this.attempt.undoing) return this.waitsFor(call, [step.name]);
+
+        await call.level.turns.stop();
+        return this.stopLastRun();
+    }
+
+    private async refuseInLastRun({level}: Call, name: string): Promise<never> {
+        this.attempt.warn(`${stringify(name)} does not start: the task was stopped, so only steps with {undo: true} do`);
+        await level.turns.stop();
+        return this.stopLastRun();
     }
 
     private stopLastRun(): never {
@@ -344,14 +409,15 @@ export class Steps {
         throw new TaskCancelled(this.attempt.id);
     }
 
-    private waitsFor(names: readonly string[]): typeof mustWait {
+    private async waitsFor(call: Call | undefined, names: readonly string[]): Promise<typeof mustWait> {
+        await call?.level.turns.beforeWait([call, ...names.flatMap((name) => this.known.byName.get(name) ?? [])]);
         for (const name of names) this.waitFor.add(name);
         this.replays = 0;
         return mustWait;
     }
 
     /** Reserves a name for this run of the function, and returns its stored step. */
-    private claim(level: Level, name: string, kind: StoredStep['kind'], undo = false): StoredStep | undefined {
+    private claim(level: Level, name: string, kind: StoredStep['kind']): StoredStep | undefined {
         const stored = this.known.byName.get(name);
         if (!stored && !isName(name)) {
             this.attempt.reject('invalid_step', `${stringify(name)} cannot name a step: use 1 to ${stepNameBytesMax} bytes without control characters`);
@@ -359,10 +425,7 @@ export class Steps {
         if (level.used.has(name)) this.attempt.reject('duplicate_step', `two steps have the name ${stringify(name)}: in a loop, add a number or an id to it`, name);
         if (stored && stored.kind !== kind) this.attempt.park(`the step ${stringify(name)} is stored as a ${stored.kind}, and is a ${kind} now`, name);
         const starts = !stored || (kind === 'function' && !hasEnded(stored));
-        if (starts && this.attempt.undoing && !undo) {
-            this.attempt.warn(`${stringify(name)} does not start: the task was stopped, so only steps with {undo: true} do`);
-            this.stopLastRun();
-        }
+        if (stored) level.turns.reach(stored);
         level.used.add(name);
         this.used.add(name);
         if (starts) this.replays = 0;
@@ -404,10 +467,15 @@ export class Steps {
             this.attempt.refuseInStep(what, level);
             if (this.attempt.closed && !this.attempt.isStillUndoing) return this.attempt.refuse();
             this.busy++;
-            const value = await work(level ?? this.top).finally(() => {
+            const call: Call = {level: level ?? this.top, name: ''};
+            let value: T | typeof mustWait | undefined;
+            try {
+                value = await work(call);
+            } finally {
+                if (value !== mustWait) call.level.turns.leave(call);
                 this.busy--;
                 void this.checkIdle();
-            });
+            }
             if (value !== mustWait) return value;
 
             level?.suspend();
@@ -431,15 +499,12 @@ export class Steps {
 
     private waiting(): Outcome {
         // The function asks something else now. An old "Sure?" must not confirm the new question.
-        const answered = this.askedAnew.size > 0 ? [...this.known.byName.values()].filter((step) => step.kind === 'question' && hasEnded(step)) : [];
-        const replaced = answered.filter((step) => isUnnamed(step) && this.askedAnew.has(step.within));
+        const answered = this.askedAnew.size > 0 ? [...this.known.byName.values()].filter((step) => isUnnamedQuestion(step) && hasEnded(step)) : [];
+        const replaced = answered.filter((step) => this.askedAnew.has(step.within));
         const forget = replaced.map(({name}) => name).filter((name) => !this.used.has(name));
         return outcome('release', {wait_for: [...this.waitFor], ...(forget.length > 0 && {forget})});
     }
 }
-
-/** Orders failed steps as the function has seen them, and the unhandled ones last. */
-const byHandling = (a: StoredStep, b: StoredStep) => (a.handled_by ?? Number.MAX_VALUE) - (b.handled_by ?? Number.MAX_VALUE) || byEnd(a, b);
 
 /**
  * The promise of a wait, which checks who awaits it. A wait stays pending while a step runs, so a

@@ -33,8 +33,8 @@ export interface Started {
     readonly idempotencyKey: string;
     /** The failed steps whose errors the function had got before. */
     readonly handles: readonly string[];
-    /** The name of the outer step, if any. */
-    readonly within: string | undefined;
+    /** The fields that each report has, such as the name of the outer step. */
+    readonly place: Readonly<Record<string, string | undefined>>;
     /** Undefined unless the function may have steps of its own. */
     readonly level: Level | undefined;
 }
@@ -143,8 +143,10 @@ export class Tries {
 
     /** Returns the milliseconds until the next try, or 0. */
     private async report(fields: string): Promise<number> {
-        const {name, handles, within: outer} = this.step;
-        if (outer !== undefined) fields += `,"within":${stringify(outer)}`;
+        const {name, handles, place} = this.step;
+        for (const [field, text] of Object.entries(place)) {
+            if (text !== undefined) fields += `,"${field}":${JSON.stringify(text)}`;
+        }
         if (this.failures > 0) fields += `,"failures":${this.failures}`;
         else if (this.input) fields += `,"input":${this.input}`;
         if (handles.length > 0) fields += `,"handles":${stringify(handles)}`;

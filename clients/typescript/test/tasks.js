@@ -37,6 +37,21 @@ export async function start(t, run, specialists = {}) {
     return client.tasks.submit(queue, null, {type: 'main'});
 }
 
+/** Starts a worker with one version of the function `main`. */
+export function deploy(t, queue, version, run) {
+    const worker = new Worker(queue, {url: server.url, log: quiet, version});
+    worker.task('main', (_, task) => run(task));
+    return startWorker(t, worker);
+}
+
+/** Returns a task once it has ended, is parked, or waits for an answer. */
+export function settled(id) {
+    return eventually(async () => {
+        const task = await client.tasks.get(id);
+        return (task.parked || ['completed', 'failed', 'input_required'].includes(task.status)) && task;
+    });
+}
+
 export async function errorOf(id) {
     await assert.rejects(client.tasks.result(id));
     return (await client.tasks.get(id)).error;
