@@ -2,7 +2,6 @@
 
 import * as ai from 'ai';
 import {type Call, type Calls, stepOf} from './ai-calls.js';
-import type {Contexts} from './ai-contexts.js';
 import type {RunSteps} from './ai-steps.js';
 import {messageOf} from './thrown.js';
 
@@ -24,7 +23,6 @@ export class Approvals {
     constructor(
         private readonly steps: RunSteps,
         private readonly calls: Calls,
-        private readonly contexts: Contexts,
         private readonly settings: Settings,
     ) {}
 
@@ -68,16 +66,14 @@ export class Approvals {
     }
 
     private async check(name: string, rule: Rule): Promise<Status> {
-        const {status} = await this.contexts.step(name, async () => ({status: typeof rule === 'function' ? await rule() : rule}));
+        const {status} = await this.steps.run(name, async () => ({status: typeof rule === 'function' ? await rule() : rule}), {}, {keepsChanges: true});
         return status ?? undefined;
     }
 
     private async ask(call: Call): Promise<Decision> {
         const question = {id: call.id, tool: call.tool, arguments: call.arguments};
         const name = this.steps.fullName(stepOf('approval', call));
-        const asking = this.steps.task.ask<Decision | Decision['type']>(question, {name, choices, details});
-
-        const answer = await asking.catch((error) => this.steps.halt(error));
+        const answer = await this.steps.guard(() => this.steps.task.ask<Decision | Decision['type']>(question, {name, choices, details}));
         return typeof answer === 'string' ? {type: answer} : answer;
     }
 

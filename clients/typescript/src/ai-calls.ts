@@ -88,7 +88,7 @@ export class Calls {
     }
 
     private newCall(place: string, toolCallId: string, tool: string, given: unknown): Call {
-        const id = digestNow(JSON.stringify([this.steps.task.id, this.outerStep, this.steps.name, place]));
+        const id = digestNow(JSON.stringify([this.steps.task.id, this.outerStep, this.steps.identity.run, place]));
         return {id, toolCallId, place, tool, arguments: given, stages: new Set()};
     }
 
@@ -96,7 +96,7 @@ export class Calls {
      * Sends the outcomes that no tool's step has sent, as the model reads them in the run's
      * messages. Once the run has ended, calls without an outcome get the result null.
      */
-    async reportTurn(turn: number, messages: readonly ai.ModelMessage[], {isLast}: {isLast: boolean}): Promise<void> {
+    async reportTurn(messages: readonly ai.ModelMessage[], {isLast}: {isLast: boolean}): Promise<void> {
         const parts = messages.slice(this.messagesSeen).flatMap(({content}) => [...content]);
         this.messagesSeen = messages.length;
 
@@ -112,18 +112,18 @@ export class Calls {
 
         const unsent = [...outcomes].filter(([call]) => !call.stages.has('result'));
         if (unsent.length === 0 || this.streamed !== true) return;
-        await this.steps.run(`results ${turn}`, async () => {
+        await this.steps.run(`results ${this.steps.turn}`, async () => {
             for (const [call, outcome] of unsent) await this.showOutcome(call, outcome);
         });
     }
 
     async showText(text: string): Promise<void> {
         if (!this.streamed) return;
-        for (const chunk of text.match(chunks) ?? []) await this.steps.task.stream(chunk, {source: this.steps.source});
+        for (const chunk of text.match(chunks) ?? []) await this.steps.task.stream(chunk, {source: this.steps.identity.label});
     }
 
     async showCall(call: Call): Promise<void> {
-        await this.show('tool_call', this.steps.source, call, {arguments: call.arguments});
+        await this.show('tool_call', this.steps.identity.label, call, {arguments: call.arguments});
     }
 
     async showOutcome(call: Call, outcome: Outcome): Promise<void> {

@@ -33,6 +33,8 @@ export type Snapshot = Map<string, Field>;
 
 type Fields = Record<string, unknown>;
 
+const clients = new WeakSet<object>(); // a client stays one after it has closed its sockets
+
 export function snapshotOf(root: object): Snapshot {
     const snapshot: Snapshot = new Map();
     const note = (path: string[], field: Field) => void snapshot.set(JSON.stringify(path), field);
@@ -45,7 +47,8 @@ export function snapshotOf(root: object): Snapshot {
         }
 
         const object = value as Fields;
-        if (parents.includes(object) || (!isPlain(object) && isClient(object))) return note(path, {identity: object});
+        if (!isPlain(object) && !clients.has(object) && isClient(object)) clients.add(object);
+        if (parents.includes(object) || clients.has(object)) return note(path, {identity: object});
         note(path, isPlain(object) ? {json: Array.isArray(object) ? '[]' : '{}', isOpen: true} : {identity: object, isOpen: true});
 
         const names = Object.keys(object);
@@ -57,6 +60,9 @@ export function snapshotOf(root: object): Snapshot {
     visit(root, [], []);
     return snapshot;
 }
+
+/** Returns the paths and the values of the data in an object. */
+export const dataIn = (root: object) => [...snapshotOf(root)].filter(([, field]) => !field.isDerived).map(([path, {json}]) => [path, json]);
 
 const jsonOf = (read: () => unknown) => orElse(() => stringify(pack(read())), undefined);
 const isPlain = (object: object) => Array.isArray(object) || [Object.prototype, null].includes(Object.getPrototypeOf(object));
@@ -88,14 +94,6 @@ function isClient(instance: object): boolean {
     return false;
 }
 
-/** Returns the path of an object whose class has private fields, which no snapshot sees. */
-export function privateStateIn(snapshot: Snapshot): string[] | undefined {
-    for (const [key, {identity, isOpen}] of snapshot) {
-        if (isOpen && identity && String(identity.constructor).includes('this.#')) return JSON.parse(key);
-    }
-    return undefined;
-}
-
 export function changesBetween(before: Snapshot, after: Snapshot): Change[] {
     const parentOf = (path: string[]) => JSON.stringify(path.slice(0, -1));
     const changes: Change[] = [];
@@ -106,16 +104,12 @@ export function changesBetween(before: Snapshot, after: Snapshot): Change[] {
         if (after.get(parentOf(path))?.isOpen) changes.push({path});
     }
 
-    const clients = new Set<string>(); // and their fields, if only the first snapshot took them for clients
-    for (const [key, {json, identity, isOpen, isDerived}] of after) {
+    for (const [key, {json, identity, isDerived}] of after) {
         const old = before.get(key);
-        const isSame = old !== undefined && old.json === json && old.identity === identity;
-        if (isSame && isOpen && !old.isOpen) clients.add(key);
-        if (isSame) continue;
+        if (old && old.json === json && old.identity === identity) continue;
 
         const path = JSON.parse(key) as string[];
-        if (clients.has(parentOf(path))) clients.add(key);
-        else changes.push(json === undefined ? {path, isLost: true} : {path, json, isDerived});
+        changes.push(json === undefined ? {path, isLost: true} : {path, json, isDerived});
     }
     return changes;
 }
@@ -146,16 +140,14 @@ const ownField = (object: unknown, name: string): unknown => (Object.hasOwn(Obje
 
 /** Returns the new value of a field. For a collection, that is the old one with new content. */
 function refilled(old: unknown, value: unknown): unknown {
-    if (old instanceof Map && value instanceof Map) {
-        old.clear();
-        for (const [key, member] of value) old.set(key, member);
-        return old;
-    }
+    const isSameKind = [Map, Set].some((kind) => old instanceof kind && value instanceof kind);
+    if (!isSameKind) return value;
 
-    if (old instanceof Set && value instanceof Set) {
-        old.clear();
-        for (const member of value) old.add(member);
-        return old;
+    const collection = old as Map<unknown, unknown> | Set<unknown>;
+    collection.clear();
+    for (const [key, member] of (value as typeof collection).entries()) {
+        if (collection instanceof Map) collection.set(key, member);
+        else collection.add(member);
     }
-    return value;
+    return collection;
 }

@@ -104,7 +104,9 @@ async function collect(stream: Stream, show: Show): Promise<Response> {
         }
     }
 
-    if (!response.finishReason || response.finishReason.unified === 'error') throw new Error('the response of the model broke off');
+    // Most providers end a stream that was cut with the reason `other`, and without one of the API.
+    const {unified = 'error', raw} = response.finishReason ?? {};
+    if (unified === 'error' || (unified === 'other' && !raw)) throw new Error('the response of the model broke off');
     return {...response, content} as Response;
 }
 

@@ -1,30 +1,53 @@
+import {type Adapted, adapted, type Recorder} from './adapters.js';
+import type {Attempt} from './attempt.js';
 import {digestNow} from './digest.js';
 import {Fail, type RunningTask, type StepContext, StepFailed, type StepOptions} from './index.js';
 import {byteLength, shorten} from './limits.js';
-
-const runNameBytesMax = 48; // which leaves room for the rest of a step's name
+import {isFromFirstRelease} from './signatures.js';
 
 /** The parts of a running task that an agent needs, whatever the types of its worker. */
 export type Task = Pick<RunningTask, 'id' | 'step' | 'ask' | 'stream' | 'log' | 'signal' | 'currentStep' | 'canHaveSteps' | 'hasStep' | 'park'>;
 
+/** @internal What each running task has besides. */
+export type InnerTask = Task & Pick<Attempt, 'version' | 'level' | 'reject' | 'storedSteps' | 'unreachedSteps' | 'fullName'>;
+
+/** @internal Which run some steps belong to. */
+export interface Identity extends Pick<Adapted, 'note' | 'doubt'> {
+    /** Begins the names of the steps. */
+    run: string;
+    /** The name that readers of the stream see. */
+    label: string;
+    /** It runs in no parallel branch. */
+    isAlone: boolean;
+    /** The first release has begun it. */
+    isOld: boolean;
+    hasEnded: boolean;
+}
+
 /** Returns the error for something that a replay could not reproduce. */
 export const notDurable = (message: string) => new Fail(message, {code: 'not_durable'});
 
-/** Names the steps of one run of an agent, and keeps the worker's own errors away from the SDK. */
+/** @internal Names the steps of one run of an agent, and keeps the worker's own errors away from the SDK. */
 export class RunSteps {
-    /** Unique among the runs of the caller. */
-    readonly name: string;
-    /** The name that readers of the stream see. */
-    readonly source: string;
+    identity!: Identity; // is set before the first step
+    turn = 0; // the number of the latest call of the model
 
     constructor(
-        readonly task: Task,
-        name: string,
-        number: number,
+        readonly task: InnerTask,
+        private readonly contexts: Recorder,
         private readonly reject: (error: unknown) => void,
-    ) {
-        this.source = fitted(name, runNameBytesMax);
-        this.name = number === 1 ? this.source : `${this.source} #${number}`;
+    ) {}
+
+    /** The task has the model's call that follows the present turn. */
+    get isTurnOver(): boolean {
+        return this.has(`model ${this.turn + 1}`);
+    }
+
+    /** The first release has got further with this run, or has waited after it. */
+    get isBehindFirstRelease(): boolean {
+        if (!this.identity.isOld) return false;
+        const prefix = this.task.fullName(this.fullName(''));
+        return this.task.unreachedSteps.some((step) => isFromFirstRelease(step) && (step.kind !== 'function' || step.name.startsWith(prefix)));
     }
 
     has(name: string): boolean {
@@ -32,34 +55,32 @@ export class RunSteps {
     }
 
     fullName(name: string): string {
-        return `${this.name}/${name}`;
+        return `${this.identity.run}/${name}`;
     }
 
-    /** Runs a step. It rejects only with `StepFailed`, and halts at other errors. */
-    async run<Result>(name: string, run: (context: StepContext) => Promise<Result>, options?: StepOptions): Promise<Result> {
-        try {
-            return (await this.task.step(this.fullName(name), run, options)) as Result;
-        } catch (error) {
-            if (error instanceof StepFailed && error.code !== 'not_durable') throw error;
-            return this.halt(error);
-        }
+    /** Runs a step. It rejects only with `StepFailed`. */
+    run<Result>(name: string, run: (context: StepContext) => Promise<Result>, options?: StepOptions, {keepsChanges = false, isObserver = false} = {}): Promise<Result> {
+        const {note, doubt} = this.identity;
+        const marked = {...options, [adapted]: {note, doubt, isObserver, recorder: keepsChanges ? this.contexts : undefined} satisfies Adapted};
+        return this.guard(() => this.task.step(this.fullName(name), run, marked) as Promise<Result>);
     }
 
-    async park(name: string, reason: string): Promise<never> {
-        try {
-            return this.task.park(`the step ${this.fullName(name)} ${reason}`);
-        } catch (error) {
-            return this.halt(error);
-        }
+    park(name: string, reason: string): Promise<never> {
+        return this.guard(() => this.task.park(`the step ${this.fullName(name)} ${reason}`));
     }
 
     /**
-     * Ends the run with an error such as `Suspended`, and leaves the SDK waiting forever. The SDK
+     * Ends the run at an error such as `Suspended`, and leaves the SDK waiting forever. The SDK
      * would give that error to the model and to the callbacks, as if a call had failed.
      */
-    halt(error: unknown): Promise<never> {
-        this.reject(error);
-        return new Promise(() => {});
+    async guard<Result>(act: () => Promise<Result>): Promise<Result> {
+        try {
+            return await act();
+        } catch (error) {
+            if (error instanceof StepFailed && error.code !== 'not_durable') throw error;
+            this.reject(error);
+            return new Promise(() => {});
+        }
     }
 }
 

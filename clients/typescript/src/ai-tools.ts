@@ -2,13 +2,10 @@
 
 import * as ai from 'ai';
 import {type Call, type Calls, stepOf} from './ai-calls.js';
-import type {Contexts} from './ai-contexts.js';
 import {notDurable, type RunSteps} from './ai-steps.js';
 import {pack, unpack} from './ai-values.js';
-import {ChildFailed, currentTask, type DelegateOptions, Fail, NotForMe, Retry, StepFailed, type StepOptions} from './index.js';
+import {ChildFailed, currentTask, type DelegateOptions, Fail, type StepFailed, type StepOptions} from './index.js';
 import {byteLength} from './limits.js';
-import {codeOf} from './outcomes.js';
-import {messageOf} from './thrown.js';
 
 const jobBytesMax = 64 << 10;
 
@@ -25,84 +22,48 @@ export const givenToTools = new WeakSet<object>();
 type Tool = ai.ToolSet[string];
 type Execution = Parameters<ai.ToolExecuteFunction<unknown, unknown, unknown>>[1];
 
-/** The result of a tool's step. It has an error only if a failed step would lose something. */
-type Outcome = {output: unknown} | {thrown: unknown} | {error: {name: string; message: string}};
+/** How a tool's step has ended. The first release has also stored an `error` as a result. */
+type Outcome = {output: unknown} | {thrown: unknown} | {error: {name: string; message: string; cause?: unknown}};
 
-export class Tools {
-    constructor(
-        private readonly steps: RunSteps,
-        private readonly calls: Calls,
-        private readonly contexts: Contexts,
-        /** Reports whether the task has the model's call that follows the present turn. */
-        private readonly isTurnOver: () => boolean,
-    ) {}
+/** @internal Returns a copy of a tool that runs in a step. */
+export function durableTool(steps: RunSteps, calls: Calls, toolName: string, tool: Tool, {retries = 0, parse, ...options}: StepOptions = {}): Tool {
+    if (backgroundMark in tool) throw notDurable(`with the tool ${toolName}, the order of results depends on their timing: use task.spawn in a tool`);
 
-    /** Returns a copy of a tool that runs in a step. */
-    durable(tool: Tool, toolName: string, options: StepOptions | undefined): Tool {
-        if (backgroundMark in tool) {
-            throw notDurable(`with the tool ${toolName}, the order of results depends on their timing: use task.spawn in a tool`);
-        }
-        if (!tool.execute) return tool;
-
-        const execute = async (input: unknown, execution: Execution) => {
-            const call = this.calls.reach('tool', {toolCallId: execution.toolCallId, toolName, input});
-            const outcome = await this.step(tool, call, input, execution, {retries: 0, input, ...options, hasSteps: true});
-            if ('error' in outcome) throw Object.assign(new Error(outcome.error.message), {name: outcome.error.name});
-            if ('thrown' in outcome) throw unpack(outcome.thrown);
-
-            if (!tool.toModelOutput) call.stages.add('result');
-            return unpack(outcome.output);
-        };
-        return {...tool, execute} as Tool;
-    }
-
-    private async step(tool: Tool, call: Call, input: unknown, execution: Execution, {parse, ...options}: StepOptions): Promise<Outcome> {
-        const name = stepOf('tool', call);
-        if (!this.steps.has(name) && this.isTurnOver()) {
-            await this.steps.park(name, 'would call a tool now, although the agent has gone on without that call');
-        }
-
-        const run = async ({signal}: {signal: AbortSignal}, hasChanges: () => boolean): Promise<Outcome> => {
-            givenToTools.add(signal).add(execution.messages);
-            if (call.isFromHistory) await this.calls.showCall(call);
-
-            try {
-                const output = await lastOf(tool.execute!(input as never, {...execution, abortSignal: signal} as never));
-                if (!tool.toModelOutput) await this.calls.showOutcome(call, {result: output});
-                return {output: pack(output)};
-            } catch (error) {
-                if (signal.aborted || isForWorker(error)) throw error;
-                return this.failure(error, options, hasChanges());
-            }
-        };
-        const parseOutput = parse && (async (stored: unknown) => {
-            const outcome = stored as Outcome;
-            return 'output' in outcome ? {...outcome, output: pack(await parse(unpack(outcome.output)))} : outcome;
-        });
+    const run = async (call: Call, input: unknown, execution: Execution, signal: AbortSignal): Promise<Outcome> => {
+        givenToTools.add(signal).add(execution.messages);
+        if (call.isFromHistory) await calls.showCall(call);
 
         try {
-            return await this.contexts.step(name, run, {...options, parse: parseOutput});
+            const output = await lastOf(tool.execute!(input as never, {...execution, abortSignal: signal} as never));
+            if (!tool.toModelOutput) await calls.showOutcome(call, {result: output});
+            return {output: pack(output)};
         } catch (error) {
-            if (!(error instanceof StepFailed)) return this.steps.halt(error);
-
-            // The model reads the name and the message, as it would without a task.
-            throw Object.assign(new Error(error.message, {cause: error}), {name: error.code});
+            if (error instanceof Error || signal.aborted || retries > 0) throw error;
+            return {thrown: pack(error)}; // a failed step can store only an Error
         }
-    }
+    };
+    const parseOutput = parse && (async (stored: unknown) => {
+        const outcome = stored as Outcome;
+        return 'output' in outcome ? {output: pack(await parse(unpack(outcome.output)))} : outcome;
+    });
 
-    /** Throws the error of a tool, unless its step must store more than a failed step can. */
-    private failure(error: unknown, {retries}: StepOptions, hasChanges: boolean): Outcome {
-        const isFinal = retries === 0 || error instanceof Fail;
-        if (isFinal && !(error instanceof Error)) return {thrown: pack(error)};
-        if (isFinal && hasChanges) return {error: {name: codeOf(error), message: messageOf(error)}};
+    const execute = async (input: unknown, execution: Execution) => {
+        const call = calls.reach('tool', {toolCallId: execution.toolCallId, toolName, input});
+        const name = stepOf('tool', call);
+        if (!steps.has(name) && steps.isTurnOver) await steps.park(name, 'would call a tool now, although the agent has gone on without that call');
 
-        if (hasChanges) this.steps.task.log('a context has changed during this failed try, and a replay would not restore that', 'warning');
-        throw error;
-    }
-}
+        const stepOptions = {input, ...options, retries, parse: parseOutput, hasSteps: true};
+        const outcome = await steps.run(name, ({signal}) => run(call, input, execution, signal), stepOptions, {keepsChanges: true})
+            .catch((cause: StepFailed): Outcome => ({error: {name: cause.code, message: cause.message, cause}}));
 
-function isForWorker(error: unknown): boolean {
-    return error instanceof Retry || error instanceof NotForMe || codeOf(error) === 'not_durable';
+        // The model reads the name and the message, as it would without a task.
+        if ('error' in outcome) throw Object.assign(new Error(outcome.error.message, outcome.error), {name: outcome.error.name});
+        if ('thrown' in outcome) throw unpack(outcome.thrown);
+
+        if (!tool.toModelOutput) call.stages.add('result');
+        return unpack(outcome.output);
+    };
+    return tool.execute ? ({...tool, execute} as Tool) : tool;
 }
 
 /** Returns the result of a tool. For a generator, that is its last value. */

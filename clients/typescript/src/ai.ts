@@ -13,10 +13,11 @@ import * as ai from 'ai';
 import {Approvals, own, type Settings} from './ai-approvals.js';
 import {argumentsIn, Calls, stepOf} from './ai-calls.js';
 import {Contexts} from './ai-contexts.js';
+import {Hooks} from './ai-hooks.js';
 import {generated, type Model, revive, streamed, streamsTheSame} from './ai-model.js';
-import {asksOther, Namesakes, type Start, startOf} from './ai-namesakes.js';
-import {notDurable, RunSteps, type Task} from './ai-steps.js';
-import {givenToTools, Tools} from './ai-tools.js';
+import {fitsOldStart, nameRun} from './ai-runs.js';
+import {type InnerTask, notDurable, RunSteps, type Task} from './ai-steps.js';
+import {durableTool, givenToTools} from './ai-tools.js';
 import type {StepContext, StepOptions} from './index.js';
 import {checked, refuseUnknown} from './options.js';
 
@@ -24,8 +25,13 @@ export {delegationTool, type DelegationToolOptions} from './ai-tools.js';
 
 /** Names the steps of a run, and says how they are tried. */
 export interface RunOptions<Tools = ai.ToolSet> {
-    /** Begins the names of the steps, and is the `source` in the stream. Default: the agent's id, or `agent`. */
+    /**
+     * Identifies the run, begins the names of its steps, and is the `source` in the stream. Without
+     * it, the run goes by the agent's id and its input.
+     */
     name?: string;
+    /** This is none of the runs that earlier code has stored. */
+    isNew?: boolean;
     /** The options of each model call. The SDK's `maxRetries` is the default for `retries`. */
     model?: StepOptions;
     /** The options of each tool, whose `retries` are 0 by default. */
@@ -61,8 +67,8 @@ export function generateText<Tools extends ai.ToolSet, Runtime extends Context =
     options: RunOptions<NoInfer<Tools>> = {},
 ): Promise<ai.GenerateTextResult<Tools, Runtime, Output>> {
     return new Promise((resolve, reject) => {
-        const run = new Run(task, options as RunOptions, 'agent', reject);
-        run.finish(ai.generateText<Tools, Runtime, Output>(run.settings(settings))).then(resolve, reject);
+        const run = new Run(task as InnerTask, options as RunOptions, undefined, reject);
+        run.finish(run.settings(settings).then(ai.generateText<Tools, Runtime, Output>)).then(resolve, reject);
     });
 }
 
@@ -80,35 +86,33 @@ export function generate<Options, Tools extends ai.ToolSet, Runtime extends Cont
         if (!(agent instanceof ai.ToolLoopAgent) || agent.generate !== ai.ToolLoopAgent.prototype.generate) {
             throw notDurable('only the loop of a ToolLoopAgent can be replayed');
         }
-        const run = new Run(task, options as RunOptions, agent.id ?? 'agent', reject);
+        const run = new Run(task as InnerTask, options as RunOptions, agent.id, reject);
         run.check(call);
-        const settings = agent.settings as ai.ToolLoopAgentSettings<Options, Tools, Runtime, Output>;
-        const prepareCall: typeof settings.prepareCall = async (given) => run.settings((await settings.prepareCall?.(given)) ?? given);
-        run.finish(new ai.ToolLoopAgent({...settings, prepareCall}).generate(call)).then(resolve, reject);
+        const settings = run.hooks.durable(agent.settings as ai.ToolLoopAgentSettings<Options, Tools, Runtime, Output>, 'agent.');
+        const prepareCall: typeof settings.prepareCall = async (given) => run.settings((await settings.prepareCall?.(given)) ?? given, given.options);
+        run.finish(new ai.ToolLoopAgent({...settings, prepareCall}).generate(run.hooks.durable(call))).then(resolve, reject);
     });
 }
 
 /** Turns the calls of one run of an agent into steps. */
 class Run {
-    private turn = 0;
-    private readonly namesakes: Namesakes;
+    readonly hooks: Hooks;
     private readonly steps: RunSteps;
     private readonly calls: Calls;
     private readonly contexts: Contexts;
 
     constructor(
-        private readonly task: Task,
+        private readonly task: InnerTask,
         private readonly options: RunOptions,
-        defaultName: string,
+        private readonly agent: string | undefined,
         reject: (error: unknown) => void,
     ) {
         checked(() => checkOptions(options));
 
-        const name = options.name ?? defaultName;
-        this.namesakes = Namesakes.of(task, name);
-        this.steps = new RunSteps(task, name, this.namesakes.add(), reject);
+        this.contexts = new Contexts(task);
+        this.steps = new RunSteps(task, this.contexts, reject);
         this.calls = new Calls(this.steps, options.stream ?? true);
-        this.contexts = new Contexts(this.steps);
+        this.hooks = new Hooks(this.steps);
     }
 
     /** Throws unless a replay can reproduce a run with these settings. */
@@ -123,14 +127,15 @@ class Run {
         }
     }
 
-    /** Returns a copy of the settings whose models, tools and approvals use the task. */
-    settings<Given extends object>(given: Given): Given {
+    /** Names the run, and returns a copy of its settings whose calls use the task. */
+    async settings<Given extends object>(given: Given, callOptions?: unknown): Promise<Given> {
         this.check(given);
         const settings = given as Settings;
         const {tools, prepareStep, maxRetries, runtimeContext, toolsContext} = settings;
         const repair = settings.repairToolCall ?? settings.experimental_repairToolCall;
-        const approvals = new Approvals(this.steps, this.calls, this.contexts, settings);
+        const approvals = new Approvals(this.steps, this.calls, settings);
         this.contexts.current = {runtimeContext, toolsContext};
+        this.steps.identity = await nameRun(this.task, {...this.options, agent: this.agent}, settings, callOptions);
 
         const durable: Partial<Settings> = {
             maxRetries: 0,
@@ -148,12 +153,12 @@ class Run {
                 return {...prepared, model: this.model(prepared?.model ?? step.model, maxRetries)};
             },
         };
-        return {...given, ...durable};
+        return {...this.hooks.durable(given), ...durable};
     }
 
     /** Waits for the SDK's loop, and ends its last turn. */
     async finish<Result extends {responseMessages: readonly ai.ModelMessage[]}>(loop: Promise<Result>): Promise<Result> {
-        const result = await loop.finally(() => this.namesakes.end(this));
+        const result = await loop.finally(() => Object.assign(this.steps.identity ?? {}, {hasEnded: true}));
         await this.endTurn(result.responseMessages, {isLast: true});
         return result;
     }
@@ -168,27 +173,25 @@ class Run {
         const lost = skipped.map((call) => stepOf('tool', call)).find((name) => this.steps.has(name) && !reached.includes(name));
         if (lost) await this.steps.park(lost, 'has called a tool that is gone, or that now refuses this call');
 
-        await this.calls.reportTurn(this.turn, messages, position);
+        await this.calls.reportTurn(messages, position);
     }
 
     private model(given: ai.LanguageModel, retries: number | undefined): Model {
         const model = typeof given === 'string' ? (globalThis.AI_SDK_DEFAULT_PROVIDER ?? ai.gateway).languageModel(given) : given;
-        const isLive = this.options.live ?? streamsTheSame(model);
-        const respond = isLive ? streamed : generated;
+        const respond = (this.options.live ?? streamsTheSame(model)) ? streamed : generated;
 
         const wrapGenerate: ai.LanguageModelMiddleware['wrapGenerate'] = async ({model, params}) => {
-            const turn = ++this.turn;
-            const start = turn === 1 ? startOf(model.modelId, params, this.contexts.current) : undefined;
-            if (start) this.namesakes.begin(this, start);
-
+            const turn = ++this.steps.turn;
             const call = async ({signal}: StepContext) => {
                 const response = await respond(model, {...params, abortSignal: signal}, (text) => this.calls.showText(text));
                 for (const one of this.calls.in(response, turn)) await this.calls.showCall(one);
-                return {...response, start};
+                return response;
             };
 
             const stored = await this.steps.run(`model ${turn}`, call, {retries, ...this.options.model});
-            if (start && stored.start) await this.compare(start, stored.start);
+            if (this.options.name === undefined && !fitsOldStart(stored, this.steps.identity, model.modelId, params, this.contexts.current)) {
+                await this.steps.park('model 1', `has the answer to another prompt or context: if this is that run, give it {name: '${this.steps.identity.run}'}`);
+            }
 
             const response = revive(stored);
             if (response.content.some(({type}) => type === 'tool-approval-request')) {
@@ -201,21 +204,9 @@ class Run {
         return ai.wrapLanguageModel({model, middleware: {wrapGenerate}});
     }
 
-    /**
-     * Keeps a run from the answer of another one, whose branch may not have begun it yet. A name that
-     * the caller has chosen identifies the run, as it does a step.
-     */
-    private async compare(own: Start, stored: Start): Promise<void> {
-        this.namesakes.compare(own, stored);
-        if (this.options.name === undefined && asksOther(own, stored)) {
-            await this.steps.park('model 1', 'has the answer to another prompt or context: compute them in a step, or give each run its own {name}');
-        }
-    }
-
     private tools(given: ai.ToolSet): ai.ToolSet {
-        const tools = new Tools(this.steps, this.calls, this.contexts, () => this.steps.has(`model ${this.turn + 1}`));
-        const entries = Object.entries(given).map(([name, tool]) => [name, tools.durable(tool, name, own(this.options.tools, name))]);
-        return Object.fromEntries(entries);
+        const durable = (name: string) => durableTool(this.steps, this.calls, name, this.hooks.durable(given[name]!), own(this.options.tools, name));
+        return Object.fromEntries(Object.keys(given).map((name) => [name, durable(name)]));
     }
 
     private async repair(repair: Repair, broken: Parameters<Repair>[0]): ReturnType<Repair> {
@@ -234,7 +225,7 @@ class Run {
 }
 
 function checkOptions(options: RunOptions): void {
-    refuseUnknown('a run', options, ['name', 'model', 'tools', 'stream', 'live']);
+    refuseUnknown('a run', options, ['name', 'isNew', 'model', 'tools', 'stream', 'live']);
     if (![undefined, true, false, 'text'].includes(options.stream)) throw new TypeError(`stream is ${options.stream}, expected true, false or 'text'`);
 
     for (const [name, given] of Object.entries(options.tools ?? {})) {

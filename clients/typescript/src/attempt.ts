@@ -1,4 +1,5 @@
-import {hasEnded, type KnownSteps, type StepCache} from './cache.js';
+import {runFunctionOfLevel} from './branches.js';
+import {hasEnded, type KnownSteps, type StepCache, type StoredStep} from './cache.js';
 import {chunkItem, type ChunkOptions, retraction} from './chunks.js';
 import {currentScope, type StepContext, type StepScope, within} from './context.js';
 import {type Duration, sleep} from './duration.js';
@@ -165,7 +166,7 @@ export class Attempt implements StepsOwner {
                 throw new Fail(messageOf(cause), {code: 'invalid_payload', cause});
             }
         }
-        return found.run(input, this);
+        return runFunctionOfLevel(() => found.run(input, this));
     }
 
     private async fetchSteps(): Promise<void> {
@@ -383,6 +384,23 @@ export class Attempt implements StepsOwner {
         } catch (error) {
             this.reject('invalid_result', messageOf(error), step);
         }
+    }
+
+    // For adapters.
+
+    /** The steps that earlier runs have stored at the caller's level. */
+    get storedSteps(): readonly StoredStep[] {
+        return this.known?.within(this.level?.step) ?? [];
+    }
+
+    /** The stored steps of all levels that the replay has yet to reach. */
+    get unreachedSteps(): StoredStep[] {
+        return this.steps.unreached();
+    }
+
+    /** Returns the name under which a step of the caller is stored. */
+    fullName(name: string): string {
+        return this.level?.fullName(name) ?? name;
     }
 
     // For the function. `RunningTask` describes these.

@@ -21,7 +21,7 @@ export interface StepContext {
 export interface StepScope {
     readonly name: string;
     readonly context: StepContext;
-    /** Undefined unless the function may have steps of its own. */
+    /** @internal Undefined unless the function may have steps of its own. */
     readonly level: Level | undefined;
     /** A try that has timed out is abandoned, but its code may go on. */
     state: 'running' | 'ended' | 'abandoned';

@@ -41,6 +41,7 @@ export interface Logger {
     warn(message: string, error?: unknown): void;
 }
 
+/** @internal */
 export interface EngineOptions {
     name: string;
     queues: readonly string[];
@@ -58,6 +59,7 @@ export interface EngineOptions {
 
 /**
  * Talks to the server for a worker: takes tasks, keeps their leases, and reports their outcomes.
+ * @internal
  */
 export class Engine {
     /**

@@ -1,3 +1,4 @@
+import type {Recorder} from './adapters.js';
 import {askPrefix, separator} from './cache.js';
 import {digestNow} from './digest.js';
 import {byteLength, isName, shorten} from './limits.js';
@@ -25,6 +26,7 @@ export class Level {
     constructor(
         readonly turns: Turns,
         readonly step?: string,
+        readonly recorder?: Recorder,
     ) {}
 
     /** Lets the next try of the outer step use the same names. */

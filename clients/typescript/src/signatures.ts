@@ -101,7 +101,7 @@ export function doubtAbout(name: string, twins: readonly StoredStep[], turns: Tu
 export const isFromFirstRelease = ({signature, version}: StoredStep): boolean => !signature && !version;
 
 /** An outer step that has not ended has acted through its inner steps. */
-const hasActed = (step: StoredStep) => hasEnded(step) || step.kind === 'task' || step.hasInner === true;
+export const hasActed = (step: StoredStep): boolean => hasEnded(step) || step.kind === 'task' || step.hasInner === true;
 const inputOf = ({signature}: StoredStep) => signature?.split('.')[1];
 const ownNameOf = ({name, within}: StoredStep) => (within && name.startsWith(`${within} > `) ? name.slice(within.length + ' > '.length) : name);
 
@@ -123,8 +123,8 @@ export function describe(value: unknown, parents: readonly unknown[] = []): stri
     const inner = (one: unknown) => describe(one, path);
     if (Array.isArray(value)) return `[${value.map(inner).join()}]`;
     if (value instanceof Set || value instanceof Map) return `(${Array.from(value as Set<unknown>, inner).sort().join()})`;
-    if (value instanceof ArrayBuffer) return new Uint8Array(value).join();
-    if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).join();
+    if (value instanceof ArrayBuffer) return base64(new Uint8Array(value));
+    if (ArrayBuffer.isView(value)) return base64(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
     if ('toJSON' in value && typeof value.toJSON === 'function') return inner(value.toJSON());
 
     // An object of a class is data only if JSON keeps all of it. A client counts by its class.
@@ -133,4 +133,8 @@ export function describe(value: unknown, parents: readonly unknown[] = []): stri
 
     const fields = Object.entries(value).filter(([, field]) => field !== undefined);
     return `{${fields.map(([name, field]) => `${JSON.stringify(name)}:${inner(field)}`).sort().join()}}`;
+}
+
+function base64(bytes: Uint8Array): string {
+    return globalThis.Buffer?.from(bytes).toString('base64') ?? btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''));
 }

@@ -1,3 +1,4 @@
+import {type Adapted, adapted, type Recorder} from './adapters.js';
 import {hasEnded, isUnnamedQuestion, KnownSteps, type StoredStep} from './cache.js';
 import type {StepContext} from './context.js';
 import {digest} from './digest.js';
@@ -14,7 +15,7 @@ import {checkReplayOptions, replayOptions, Signature, without} from './signature
 import type {NewTask} from './tasks.js';
 import {messageOf} from './thrown.js';
 import {checkStepOptions, Tries, type TriesOwner} from './tries.js';
-import {type Operation, Turns, type TurnsOwner} from './turns.js';
+import {type Doubt, type Operation, Turns, type TurnsOwner} from './turns.js';
 
 const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 'timeout', 'retryIf', 'undo', 'input', 'parse', 'hasSteps', ...replayOptions];
 const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'details', 'audience', 'timeout'];
@@ -27,6 +28,8 @@ const mustWait = Symbol('mustWait');
 interface Call extends Operation {
     readonly level: Level;
 }
+
+type Options = StepOptions & {[adapted]?: Adapted};
 
 type Work<T> = (call: Call) => Promise<T | typeof mustWait>;
 
@@ -110,7 +113,11 @@ export class Steps {
         return this.known.byName.has(name) || this.used.has(name);
     }
 
-    step(ownName: string, run: (context: StepContext) => unknown, options: StepOptions = {}): Promise<unknown> {
+    unreached(): StoredStep[] {
+        return [...this.known.byName.values()].filter((step) => !this.used.has(step.name) && this.known.isReached(step));
+    }
+
+    step(ownName: string, run: (context: StepContext) => unknown, options: Options = {}): Promise<unknown> {
         this.triedUndo ||= options?.undo === true;
         return this.perform(`the step ${ownName}`, async (call) => {
             const {level, level: {turns}} = call;
@@ -126,8 +133,8 @@ export class Steps {
             const stored = this.claim(level, name, 'function');
             if (this.attempt.undoing && !options.undo && !(stored && hasEnded(stored))) await this.refuseInLastRun(call, name);
 
-            const signature = new Signature(this.attempt.id, run, options.input, options);
-            if (stored && signature.isComparable(stored)) await this.compare(call, signature, stored);
+            const signature = options[adapted] ? undefined : new Signature(this.attempt.id, run, options.input, options);
+            if (stored && signature?.isComparable(stored)) await this.compare(call, signature, stored);
 
             const isSettled = stored && (hasEnded(stored) || stored.until);
             const step = isSettled ? stored : await this.once(level, name, () => this.try(call, run, options, signature, stored));
@@ -135,7 +142,9 @@ export class Steps {
             if (!step || !hasEnded(step)) return this.waitsFor(call, [name]);
 
             await turns.take(call, [step]);
-            const result = this.outcomeOf(step);
+            const inner = level.recorder ? level.recorder.finish(step, true) : step.result;
+            const recorder = options[adapted]?.recorder;
+            const result = this.outcomeOf(step, recorder ? recorder.finish({...step, result: inner}, false) : inner);
             try {
                 return options.parse ? await options.parse(result) : result;
             } catch (cause) {
@@ -149,20 +158,23 @@ export class Steps {
     private async try(
         call: Call,
         run: (context: StepContext) => unknown,
-        options: StepOptions,
-        signature: Signature,
+        options: Options,
+        signature: Signature | undefined,
         stored?: StoredStep,
     ): Promise<StoredStep | undefined | typeof mustWait> {
-        const {name, level: {step: within, turns}} = call;
-        const handles = [...this.seen];
+        const {name, level: {step: within, turns, recorder: outer}} = call;
+        const {note, doubt, recorder, isObserver} = options[adapted] ?? {};
+        const handles = isObserver ? [] : [...this.seen];
         if (this.unawaited.size > 0) await this.refuseUnawaited(`the step ${name}`);
-        const text = await signature.text();
-        if (!turns.isLive) await this.start(call, 'function', stored ? undefined : signature, text);
+        const text = await signature?.text();
+        if (!turns.isLive) await this.start(call, () => doubt?.(turns) ?? (stored ? undefined : doubtAboutNew(call, 'function', signature, text)));
 
-        const place = {within, after: call.after, beside: call.beside, signature: text};
+        const place = {within, after: call.after, beside: call.beside, signature: text, type: note};
         const idempotencyKey = `${this.attempt.id}-${await digest(name)}`;
-        const level = options.hasSteps ? this.newLevel(name) : undefined;
-        const tries = new Tries(this.attempt, {name, run, options, idempotencyKey, handles, place, level}, stored?.failures ?? 0);
+        const level = options.hasSteps ? this.newLevel(name, recorder ?? outer) : undefined;
+        const additions = [recorder?.begin(name, false), outer?.begin(name, true)];
+        const record = (result: unknown) => additions.reduce((value, add) => (add ? add(value) : value), result);
+        const tries = new Tries(this.attempt, {name, run, options, idempotencyKey, handles, place, level, record}, stored?.failures ?? 0);
 
         const step = await turns.run(new Promise<StoredStep | undefined | typeof mustWait>((resolve, reject) => {
             if (level) level.onSuspend = () => resolve(mustWait);
@@ -173,8 +185,8 @@ export class Steps {
         return step;
     }
 
-    private newLevel(outer: string | undefined): Level {
-        return new Level(new Turns(this.attempt, this.known.within(outer)), outer);
+    private newLevel(outer: string | undefined, recorder?: Recorder): Level {
+        return new Level(new Turns(this.attempt, this.known.within(outer)), outer, recorder);
     }
 
     /** Returns the stored name of a function step or a child. */
@@ -190,10 +202,9 @@ export class Steps {
         if (misfit) this.attempt.park(misfit, stored.name);
     }
 
-    /** Resolves when a step or a child may begin. Without a signature, it has begun before. */
-    private async start({name, level: {turns}}: Call, kind: StoredStep['kind'], signature: Signature | undefined, text: string): Promise<void> {
-        const own = this.attempt.undoing ? undefined : signature; // a parked last run would undo nothing
-        const doubt = await turns.start(() => own && (own.doubtAboutName(name, kind, text, turns) ?? turns.doubtAboutPath(text)));
+    /** Resolves when a step or a child may begin. */
+    private async start({level}: Call, findDoubt: () => Doubt | undefined): Promise<void> {
+        const doubt = await level.turns.start(this.attempt.undoing ? () => undefined : findDoubt); // a parked last run would undo nothing
         if (doubt) this.attempt.park(doubt.message, doubt.step);
         if (this.attempt.isDecided) await this.attempt.refuse();
     }
@@ -219,10 +230,10 @@ export class Steps {
     }
 
     /** Returns the result of a step that has ended, or throws its error. */
-    private outcomeOf(step: StoredStep): unknown {
-        if (step.status === 'completed') return copy(step.result ?? null); // later runs need the original
+    private outcomeOf(step: StoredStep, result = step.result): unknown {
+        if (step.status === 'completed') return copy(result ?? null); // later runs need the original
         if (!step.handled_by) this.seen.add(step.name);
-        throw new StepFailed(step.name, step.error ?? {code: 'failed'}, copy(step.result ?? {}) as StepFailed['data']);
+        throw new StepFailed(step.name, step.error ?? {code: 'failed'}, copy(result ?? {}) as StepFailed['data']);
     }
 
     // Children.
@@ -377,7 +388,7 @@ export class Steps {
 
         if (signature && this.unawaited.size > 0) await this.refuseUnawaited(what);
         const text = await signature?.text();
-        if (text && !turns.isLive) await this.start(call, kind, signature, text);
+        if (text && !turns.isLive) await this.start(call, () => doubtAboutNew(call, kind, signature, text));
 
         const place = JSON.stringify({after: call.after, beside: call.beside, signature: text}).slice(1, -1);
         const storing = turns.run(this.attempt.store(name, place ? `{${place},${json.slice(1)}` : json, kind === 'task'));
@@ -504,6 +515,11 @@ export class Steps {
         const forget = replaced.map(({name}) => name).filter((name) => !this.used.has(name));
         return outcome('release', {wait_for: [...this.waitFor], ...(forget.length > 0 && {forget})});
     }
+}
+
+/** Returns a doubt about a step or a child that no run has stored. */
+function doubtAboutNew({name, level: {turns}}: Call, kind: StoredStep['kind'], signature: Signature | undefined, text = ''): Doubt | undefined {
+    return signature?.doubtAboutName(name, kind, text, turns) ?? turns.doubtAboutPath(text);
 }
 
 /**

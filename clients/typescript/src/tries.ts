@@ -1,3 +1,4 @@
+import {runFunctionOfLevel} from './branches.js';
 import type {StoredStep} from './cache.js';
 import {keepsScopes, type ScopeTask, type StepContext, type StepScope, within} from './context.js';
 import {sleep, toMilliseconds} from './duration.js';
@@ -37,6 +38,8 @@ export interface Started {
     readonly place: Readonly<Record<string, string | undefined>>;
     /** Undefined unless the function may have steps of its own. */
     readonly level: Level | undefined;
+    /** Adds to the result, or to the data of an error. */
+    readonly record: (result: unknown) => unknown;
 }
 
 /** What the tries of a step need of their attempt. */
@@ -80,7 +83,7 @@ export class Tries {
 
     /** Calls the function once. Returns the milliseconds until the next try, or 0. */
     private async try(): Promise<number> {
-        const {attempt, step: {name, options, level}} = this;
+        const {attempt, step: {name, options, level, record}} = this;
         const begin = performance.now();
         const duration = () => `"duration_ms":${Math.round(performance.now() - begin)}`;
         let announced = this.limited;
@@ -97,13 +100,14 @@ export class Tries {
         let value: unknown;
         try {
             value = await this.call().finally(() => clearTimeout(timer));
+            if (!level?.isSuspended) value = record(value);
         } catch (thrown) {
             if (level?.isSuspended) return 0;
             if (attempt.interrupted) announce(); // without any step, a cancelled task gets no last run
             // After an interruption, the error is probably its result.
             if (attempt.interrupted || orElse(() => thrown instanceof NotForMe, false)) throw thrown;
             const traceback = shorten(tracebackOf(thrown) ?? '', tracebackBytesMax) || undefined;
-            const failure = {error: {...errorBody(this.timedOut && thrown === this.timedOut ? 'timeout' : codeOf(thrown), messageOf(thrown)), traceback}, result: dataOf(thrown)};
+            const failure = {error: {...errorBody(this.timedOut && thrown === this.timedOut ? 'timeout' : codeOf(thrown), messageOf(thrown)), traceback}, result: orElse(() => record(dataOf(thrown)), {})};
             const retry = orElse(() => retryFields(options, thrown), {});
             const backoffMs = await this.report(`${duration()},${stringify({...failure, ...retry}).slice(1, -1)}`);
             this.failures++;
@@ -133,7 +137,8 @@ export class Tries {
                     reject(this.timedOut);
                     limit.abort(this.timedOut);
                 }, toMilliseconds(timeout!));
-                Promise.resolve(within({task: attempt, step}, () => run(step.context))).then(resolve, reject);
+                const begin = () => run(step.context);
+                Promise.resolve(within({task: attempt, step}, level ? () => runFunctionOfLevel(begin) : begin)).then(resolve, reject);
             });
         } finally {
             clearTimeout(timer);

@@ -2,10 +2,13 @@
 // for the same calls. Each pattern runs plainly first, and then with a fault at each paid call.
 
 import assert from 'node:assert/strict';
+import {spawn} from 'node:child_process';
+import {once} from 'node:events';
 import {test} from 'node:test';
 import {Worker} from '../dist/index.js';
 import {Cashier} from './cashier.js';
 import {changes, kitFor, patterns} from './fixtures/ai-patterns.js';
+import {firstRelease} from './first-release.js';
 import {atEnd, eventually, quiet, startProgram, startWorker} from './server.js';
 import {client, newQueue, server, useServer} from './tasks.js';
 
@@ -19,8 +22,22 @@ for (const name of Object.keys(patterns)) {
         const calm = await inProcess(t, name, {});
         assert.deepEqual({result: calm.result, paid: calm.paid}, plain);
 
-        assert.deepEqual(await inProcess(t, name, {fault: 'error'}), calm);
+        assert.deepEqual(await inProcess(t, name, {fault: 'cut'}), calm);
         assert.deepEqual(await inProcess(t, name, {fault: 'error', waits: true}), calm);
+    });
+
+    test(`long: ${name}: errors within one run change nothing`, async (t) => {
+        assert.deepEqual(await inProcess(t, name, {fault: 'error'}), await inProcess(t, name, {}));
+    });
+
+    test(`long: ${name}: a task of the first release goes on, and pays nothing again`, firstRelease.options, async (t) => {
+        const plain = await plainly(t, name);
+        const calls = plain.paid.filter((call) => call.includes('messages'));
+        for (const at of process.env.EVERY_CALL ? plain.paid : [calls.at(-1)]) {
+            const {result, paid} = await afterFirstRelease(t, name, at);
+            assert.deepEqual(paid, plain.paid, at);
+            if (!forgetful.includes(name)) assert.deepEqual(result, plain.result, at);
+        }
     });
 
     test(`long: ${name}: kills change nothing`, async (t) => {
@@ -39,6 +56,31 @@ for (const name of Object.keys(patterns)) {
             }
         });
     }
+}
+
+/** The first release has stored no changes of the context that hooks and inner steps made. */
+const forgetful = ['tools that change a context', 'hooks that count', 'inner steps that change a context'];
+
+/** Lets the first release work until its first question or the call `at`, and then this client. */
+async function afterFirstRelease(t, name, at) {
+    const cashier = await Cashier.start(t, {fault: 'hold', at});
+    const run = await Run.submit(cashier);
+
+    const order = {url: server.url, queue: run.queue, name, baseURL: cashier.baseURL};
+    const old = spawn(process.execPath, [await firstRelease.fixture('ai-pattern-worker.js'), JSON.stringify(order)], {stdio: 'inherit'});
+    const ended = once(old, 'close');
+    atEnd(t, () => old.kill('SIGKILL'));
+    await eventually(async () => (cashier.isHolding ? run.hasStoredAllPayments() : (await client.tasks.get(run.id)).status === 'input_required'));
+    old.kill('SIGKILL');
+    await ended;
+    Object.assign(cashier, {isHolding: false, fault: undefined});
+
+    // It takes the name of the killed worker, and so gets its task at once.
+    const worker = new Worker(run.queue, {url: server.url, log: quiet});
+    worker.task('main', (_, task) => patterns[name](kitFor({task, baseURL: cashier.baseURL})));
+    startWorker(t, worker);
+    await eventually(() => run.hasEnded());
+    return run.outcome();
 }
 
 async function plainly(t, name, change) {

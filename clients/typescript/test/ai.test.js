@@ -17,7 +17,7 @@ import {delegationTool, generate, generateText} from 'vectord/ai';
 import {z} from 'zod';
 import {currentTask, Retry} from '../dist/index.js';
 import {atEnd, eventually, gate, needsModel, startGroup, startProgram} from './server.js';
-import {answer, client, errorOf, server, start, useServer} from './tasks.js';
+import {answer, client, deploy, errorOf, newQueue, server, settled, start, useServer} from './tasks.js';
 
 useServer();
 
@@ -380,44 +380,127 @@ test('a replay fails if it cannot restore what a tool has put into a context', a
     await f(() => new Counter(), (counter) => counter.add(), 'count');
 });
 
-test('runs with one name never get the answers of each other', async (t) => {
-    const f = async (run, message) => {
-        const {model} = await startModel(t, says('One.'), says('Two.'));
-        const error = await errorOf(await start(t, (task) => run(task, (prompt) => generateText(task, {model, prompt}))));
-        assert.equal(error.code, 'not_durable');
-        assert.match(error.message, message);
-    };
+/** Says the last message of its prompt, and counts its calls. */
+function echoModel() {
+    const finishReason = {unified: 'stop'};
+    const doGenerate = async ({prompt}) => ({content: [{type: 'text', text: prompt.at(-1).content[0].text}], finishReason, usage: {inputTokens: {}, outputTokens: {}}, warnings: []});
+    return new MockLanguageModelV4({doGenerate});
+}
 
-    await f((_, ask) => Promise.all([ask('Tea?'), ask('Tea?')]), /same prompt/);
-    await f(async (task, ask) => {
-        await Promise.all((task.hasStep('replay') ? ['Milk?', 'Tea?'] : ['Tea?', 'Milk?']).map(ask));
+test('parallel runs find their own steps in any order', async (t) => {
+    const model = echoModel();
+    const id = await start(t, async (task) => {
+        const prompts = task.hasStep('replay') ? ['Milk?', 'Tea?', 'Tea?'] : ['Tea?', 'Tea?', 'Milk?'];
+        const results = await Promise.all(prompts.map((prompt) => generateText(task, {model, prompt})));
         await task.sleep('replay', 1);
-    }, /another order/);
+        return results.map(({text}) => text);
+    });
+    assert.deepEqual([await client.tasks.result(id), model.doGenerateCalls.length], [['Milk?', 'Tea?', 'Tea?'], 3]);
 });
 
-test('a run that asks something else in the replay gets no answer', async (t) => {
-    const f = async (settingsFor, options, expected) => {
-        const {model} = await startModel(t, says('For Bob.'));
-        const id = await start(t, async (task) => {
-            const name = task.hasStep('replay') ? 'Alice' : 'Bob';
-            const {text} = await generateText(task, {model, prompt: 'Hi', ...settingsFor(name)}, options);
+test('a run that a replay could swap is refused before it begins', async (t) => {
+    const f = async (run, want, calls) => {
+        const model = echoModel();
+        const ask = (task, settings, options) => generateText(task, {model, prompt: 'Pay', ...settings}, options);
+        const {status, error} = await settled(await start(t, async (task) => void (await run(task, ask))));
+        assert.match(status === 'failed' ? `${error.code}: ${error.message}` : status, want);
+        assert.ok(model.doGenerateCalls.length <= calls, `got ${model.doGenerateCalls.length} calls, want at most ${calls}`);
+    };
+    const shop = (name) => ({runtimeContext: {pay: () => name}});
+    const late = (task) => once(task.signal, 'abort');
+    const connect = () => new Promise(setImmediate);
+
+    // The twin of the first run has not begun, and may never begin before a crash.
+    await f((task, ask) => Promise.all([late(task), connect().then(() => ask(task, shop('south')))]), /^not_durable.*class Function/, 0);
+    await f(async (task, ask) => {
+        const [north, south] = [late(task), ask(task, shop('south'))];
+        south.catch((error) => task.park(error.message)).catch(() => {});
+        await north;
+    }, /queued/, 0);
+    await f((task, ask) => Promise.all([1, 2].map(() => ask(task, {tools: {pay: tool(() => {})}}))), /^not_durable.*other objects/, 1);
+    await f((task, ask) => Promise.race(['north', 'south'].map((name) => ask(task, shop(name)))), /^not_durable/, 1);
+    await f((task, ask) => Promise.all(['A', 'B'].map((prompt) => ask(task, {prompt}, {name: 'one'}))), /^not_durable.*same name/, 1);
+
+    await f((task, ask) => Promise.all(['north', 'south'].map((name) => ask(task, shop(name), {name}))), /completed/, 2);
+    await f(async (task, ask) => {
+        for (const name of ['north', 'south']) await connect().then(() => ask(task, shop(name)));
+        await task.step('outer', async () => (await ask(task, shop('west'))).text, {hasSteps: true});
+    }, /completed/, 3);
+});
+
+test('long: the same code gets no answer to another question', {concurrency: true}, async (t) => {
+    const f = (settingsFor, options, want) => t.test(String(settingsFor), async (t) => {
+        const model = echoModel();
+        const {parked, result} = await settled(await start(t, async (task) => {
+            const {text} = await generateText(task, {model, prompt: 'Hi', ...settingsFor(task.hasStep('replay') ? 'Alice' : 'Bob')}, options);
             await task.sleep('replay', 1);
             return text;
-        });
+        }));
+        assert.deepEqual([parked ? 'parked' : result, model.doGenerateCalls.length], [want, 1]);
+    });
 
-        const outcome = await eventually(async () => {
-            const {parked, result} = await client.tasks.get(id);
-            return parked ? 'parked' : result;
-        });
-        assert.equal(outcome, expected);
+    await Promise.all([
+        f((name) => ({prompt: name}), {}, 'parked'),
+        f((name) => ({instructions: name}), {}, 'parked'),
+        f((name) => ({runtimeContext: {user: {name}}}), {}, 'parked'),
+        f((name) => ({tools: {balance: {...tool(() => 0), description: name}}}), {}, 'parked'),
+        f(() => ({runtimeContext: {user: 'Bob'}}), {}, 'Hi'),
+        f((name) => ({prompt: name}), {name: 'greeting'}, 'Bob'),
+    ]);
+});
+
+test('new code goes on with a stored run, or is parked before it pays', async (t) => {
+    const f = async (runs, want) => {
+        const [queue, model] = [await newQueue(), echoModel()];
+        const code = (list) => async (task) => {
+            for (const [{prompt = 'Hi', ...settings}, options] of list) await generate(task, new ai.ToolLoopAgent({model, id: 'clerk', ...settings}), {prompt}, options);
+            await task.ask('Done?');
+        };
+
+        const first = deploy(t, queue, '1', code([[{}]]));
+        const id = await client.tasks.submit(queue, null, {type: 'main'});
+        await settled(id);
+        await first.stop();
+        await client.tasks.answer(id, 'yes');
+
+        deploy(t, queue, '2', code(runs));
+        const {parked, error, status} = await settled(id);
+        assert.deepEqual([parked ? error.step : status, model.doGenerateCalls.length], want);
     };
 
-    await f((name) => ({prompt: name}), {}, 'parked');
-    await f((name) => ({instructions: name}), {}, 'parked');
-    await f((name) => ({runtimeContext: {user: {name}}}), {}, 'parked');
-    await f((name) => ({tools: {balance: {...tool(() => 0), description: name}}}), {}, 'parked');
-    await f(() => ({runtimeContext: {user: 'Bob'}}), {}, 'For Bob.');
-    await f((name) => ({prompt: name}), {name: 'greeting'}, 'For Bob.');
+    const parked = ['clerk/model 1', 1];
+    await f([[{instructions: 'Be brief.'}]], ['completed', 1]);
+    await f([[{prompt: 'Hello'}]], parked);
+    await f([[{id: 'teller'}]], parked);
+    await f([[{}, {name: 'greeting'}]], parked);
+    await f([[{id: 'teller'}, {name: 'clerk'}]], ['completed', 1]);
+    await f([[{id: 'guard', prompt: 'Safe?'}, {name: 'guard'}], [{}]], ['completed', 2]);
+    await f([[{prompt: 'Safe?'}, {isNew: true}], [{}]], ['completed', 2]);
+});
+
+test('a stream that its provider closes without a reason is a failed try', async (t) => {
+    const reasons = [{unified: 'other', raw: undefined}, {unified: 'other', raw: 'paused'}];
+    const doStream = async () => {
+        const finish = {type: 'finish', finishReason: reasons.shift(), usage: {inputTokens: {}, outputTokens: {}}};
+        return {stream: ReadableStream.from([{type: 'text-delta', id: '0', delta: reasons.length > 0 ? 'Take both' : 'Take both, apart.'}, finish])};
+    };
+    assert.equal(await client.tasks.result(await startText(t, {...loop, model: new MockLanguageModelV4({doStream})})), 'Take both, apart.');
+});
+
+test('a redrive repeats a failed call of the model, although a hook has seen its error', async (t) => {
+    const {model} = await startModel(t, fails(400), fails(400), says('Done.'));
+    let errors = 0;
+    const id = await startText(t, {...loop, model, onStepError: () => errors++});
+    await errorOf(id);
+    await client.tasks.redrive((await client.tasks.get(id)).queue, [id]);
+    assert.deepEqual([await client.tasks.result(id), errors], ['Done.', 1]);
+});
+
+test('an inner step that puts no data into a context is refused at once', async (t) => {
+    const {model, chats} = await startModel(t, calls('open'), says('Done.'));
+    const open = tool((_, {context}) => currentTask().step('connect', () => void (context.close = () => {})).catch(() => {}));
+    const {code, message} = await errorOf(await startText(t, {...loop, model, tools: {open}, toolsContext: {open: {}}}));
+    assert.deepEqual([code, message.includes('toolsContext.open.close'), chats.length], ['not_durable', true, 1]);
 });
 
 test('a model with middleware streams word by word only on request', async (t) => {

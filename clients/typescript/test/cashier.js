@@ -3,7 +3,10 @@
 import {once} from 'node:events';
 import {createServer} from 'node:http';
 import {json} from 'node:stream/consumers';
+import {setTimeout as delay} from 'node:timers/promises';
 import {atEnd} from './server.js';
+
+const delayMaxMs = 8; // lets parallel calls end in a random order
 
 export class Cashier {
     /** What was paid for. A call that fails or is held costs nothing. */
@@ -14,11 +17,12 @@ export class Cashier {
     isHolding = false;
     #faulted = new Set();
 
-    /** `fault` is `error` or `hold`. It hits each call once, or only the call `at`. */
+    /** `fault` is `error`, `cut` or `hold`. It hits each call once, or only the call `at`. */
     static async start(t, {fault, at} = {}) {
         const cashier = Object.assign(new Cashier(), {fault, at});
         const api = createServer(async (request, response) => {
             const body = await json(request).catch(() => undefined); // a killed worker hangs up
+            await delay(Math.random() * delayMaxMs);
             if (body) cashier.#reply(body, decodeURIComponent(request.headers.step), response);
         });
 
@@ -38,13 +42,16 @@ export class Cashier {
         const isDue = this.fault && !this.#faulted.has(call) && (this.at ?? call) === call;
         this.#faulted.add(call);
         if (isDue && this.fault === 'hold') return void (this.isHolding = true);
-        if (isDue && mayFail) return refuse(500, 'try again');
+        if (isDue && this.fault === 'cut' && stream) return response.end(cutStream);
+        if (isDue && this.fault === 'error' && mayFail) return refuse(500, 'try again');
 
         this.paid.push(call);
         this.steps.add(step);
         response.end(body.pay ? '' : completion(body));
     }
 }
+
+const cutStream = `data: ${JSON.stringify({id: 'chat', created: 1, choices: [{index: 0, delta: {content: 'You may'}}]})}\n\n`;
 
 /** Follows the plan in the system prompt. */
 function completion({messages, stream}) {
