@@ -297,9 +297,12 @@ export class Turns {
     /** Gives up waiting for the steps that hold back an outcome. */
     private dissolveGroups({groups, rank}: Outcome): void {
         for (const name of groups) {
-            for (const {step, beganAfter} of this.groups.get(name) ?? []) {
-                const isMissed = beganAfter < rank && this.unreached.has(step) && this.isOwn(step);
-                if (isMissed) (this.peers ??= new Set()).add(functionOf(step.signature ?? ''));
+            for (const {step, after, beganAfter} of this.groups.get(name) ?? []) {
+                if (beganAfter >= rank || !this.unreached.has(step) || !this.isOwn(step)) continue;
+
+                // A step behind another missed one may belong to a path that the function has left.
+                this.peers ??= new Set();
+                if (step.signature && !(after && this.unreached.has(after))) this.peers.add(functionOf(step.signature));
             }
             this.groups.delete(name);
         }
@@ -328,6 +331,7 @@ export class Turns {
 
 interface Member {
     step: StoredStep;
+    after: StoredStep | undefined;
     /** The rank of the latest outcome before it; -1: none; Infinity: that outcome was taken back. */
     beganAfter: number;
 }
@@ -338,7 +342,10 @@ function groupsOf(steps: readonly StoredStep[]): Map<string, Member[]> {
     const groups = new Map<string, Member[]>();
     const add = (name: string, step: StoredStep | undefined) => {
         if (!groups.has(name)) groups.set(name, []);
-        if (step && isExpected(step)) groups.get(name)!.push({step, beganAfter: step.after ? (byName.get(step.after)?.rank ?? Infinity) : -1});
+        if (!step || !isExpected(step)) return;
+
+        const after = step.after ? byName.get(step.after) : undefined;
+        groups.get(name)!.push({step, after, beganAfter: step.after ? (after?.rank ?? Infinity) : -1});
     };
 
     for (const step of steps) {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import {test} from 'node:test';
 import {setTimeout as delay} from 'node:timers/promises';
+import {gate} from './server.js';
 import {client, deploy, errorOf, newQueue, settled, start, useServer} from './tasks.js';
 
 useServer();
@@ -186,4 +187,18 @@ test('a deployment does not let a loop in another order pay twice', async (t) =>
 
     deploy(t, queue, '2', code(['Bob', 'Ada']));
     assert.deepEqual([(await settled(id)).error?.step, paid], ['pay 1', ['Ada']]);
+});
+
+test('long: a race that has lost its winner does not ship again', async (t) => {
+    const shipped = [];
+    const id = await start(t, async (task) => {
+        const isReplay = task.hasStep('replay');
+        const slow = gate();
+        const racers = [task.step('slow', () => slow.opened), ...(isReplay ? [] : [task.step('quick', () => 'quick')])];
+        const winner = await Promise.race(racers);
+        await task.step(`ship with ${winner}`, () => shipped.push(winner));
+        slow.open('slow');
+        await task.sleep('replay', 1);
+    });
+    assert.deepEqual([Boolean((await settled(id)).parked), shipped], [true, ['quick']]);
 });
