@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -34,13 +33,11 @@ def describe(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> b
 
 def by_names(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the arguments of a call by their names."""
-    return dict(zip(_names(function), args, strict=False)) | dict(kwargs) if args else dict(kwargs)
-
-
-def _names(function: Any) -> itertools.chain[str]:
     code = getattr(function, "__code__", None)
     names = code.co_varnames[hasattr(function, "__self__") : code.co_argcount] if code else ()
-    return itertools.chain(names, (f"argument {n}" for n in itertools.count(len(names) + 1)))
+    if len(args) > len(names):
+        names = (*names, *(f"argument {n + 1}" for n in range(len(names), len(args))))
+    return dict(zip(names, args, strict=False), **kwargs)
 
 
 class _Brief:

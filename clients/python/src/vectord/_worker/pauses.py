@@ -7,7 +7,7 @@ import contextlib
 import contextvars
 import threading
 import time
-from collections.abc import Generator
+from collections.abc import Iterable
 from typing import Any
 
 from .. import _scope
@@ -54,7 +54,7 @@ class Pause:
                 timer.cancel()
 
 
-Pauses = Generator[Pause | None, None, None]
+Pauses = Iterable[Pause | None]
 """The pauses of an operation. None lasts until the other branches have come to rest."""
 
 
@@ -78,11 +78,21 @@ _Place = tuple[asyncio.AbstractEventLoop, _scope.Run | None, _scope.Try | None]
 _resting: dict[_Place, list[asyncio.Future[None]]] = {}
 
 
+def is_at_rest(loop: asyncio.AbstractEventLoop) -> bool:
+    """Reports whether no other branch of the caller's function can run now."""
+    return not _is_busy(_place(loop), 0)
+
+
+def _place(loop: asyncio.AbstractEventLoop) -> _Place:
+    scope = _scope.current.get()
+    return (loop, None, None) if scope is None else (loop, scope.journal, scope.trying)
+
+
 def _rest() -> asyncio.Future[None] | None:
     """Returns a future for the moment when no other branch of the caller's function can run, or
     None if that is so now."""
-    loop, scope = asyncio.get_running_loop(), _scope.current.get()
-    place = (loop, None, None) if scope is None else (loop, scope.journal, scope.trying)
+    loop = asyncio.get_running_loop()
+    place = _place(loop)
     if not _is_busy(place, 0):
         return None
 

@@ -21,11 +21,7 @@ ALL = "*"  # in `ignore`
 SKIPPABLE = "-"  # stands for the signature of a step that a replay need not reach
 _PARTLY = "?"  # ends a signature whose digest does not cover the whole input
 
-
-class Digest(NamedTuple):
-    text: str
-    is_whole: bool
-    """False if the value has objects that are no data, such as clients. Only their classes count."""
+_encode_plain = msgspec.json.Encoder(order="sorted").encode
 
 
 class Signature(NamedTuple):
@@ -33,7 +29,7 @@ class Signature(NamedTuple):
 
     text: str
     """As the server stores it."""
-    arguments: Sequence[str]
+    arguments: Collection[str]
     """The names of those that are compared."""
     is_new: bool
     """The program says that the step has not been renamed."""
@@ -49,6 +45,8 @@ def has_whole_input(signature: str) -> bool:
 
 def inputs_differ(a: str, b: str) -> bool:
     """Reports whether both signatures have the digest of an input, and these differ."""
+    if a == b:
+        return False
     first, second = a.partition(".")[2], b.partition(".")[2]
     return bool(first and second) and first != second
 
@@ -88,22 +86,28 @@ def of_child(task_id: str, task: Mapping[str, Any], ignore: Collection[str], *, 
 def _signature(
     task_id: str, function: str, arguments: dict[str, Any], ignore: Collection[str], *, has_state: bool, is_new: bool
 ) -> Signature:
-    text = _hash(task_id, function.encode(errors="replace")) + "."
-    if ALL in ignore:
-        return Signature(text, (), is_new)
+    text = _hash_of_function(function)
+    if ignore:
+        if ALL in ignore:
+            return Signature(text, (), is_new)
+        arguments = {name: value for name, value in arguments.items() if name not in ignore}
 
-    compared = {name: value for name, value in arguments.items() if name not in ignore}
-    own = digest_of(compared, task_id)
-    return Signature(text + own.text + ("" if own.is_whole and not has_state else _PARTLY), list(compared), is_new)
+    own, is_whole = digest_of(arguments, task_id)
+    return Signature(text + own + ("" if is_whole and not has_state else _PARTLY), arguments, is_new)
 
 
-def digest_of(value: object, salt: str = "") -> Digest:
-    """Returns a digest that is the same for equal data in every process."""
-    writer = _Writer()
+def digest_of(value: object, salt: str = "") -> tuple[str, bool]:
+    """Returns a digest that is the same for equal data in every process, and whether it covers the
+    whole value. Of objects that are no data, such as clients, only the classes count."""
     try:
-        return Digest(_hash(salt, writer.encode(value)), writer.is_whole)
+        return _hash(salt.encode() + _encode_plain(value)), True
+    except Exception:
+        writer = _Writer()
+
+    try:
+        return _hash(salt.encode() + writer.encode(value)), writer.is_whole
     except Exception:  # a cycle, or a property that raises: no step fails for the sake of its digest
-        return Digest("", is_whole=False)
+        return "", False
 
 
 class _Writer:
@@ -159,5 +163,10 @@ def _captured(function: Any) -> dict[str, Any]:
     return captured
 
 
-def _hash(salt: str, data: bytes) -> str:
-    return hashlib.sha256(salt.encode() + data).hexdigest()[:16]
+@functools.lru_cache(maxsize=1024)
+def _hash_of_function(name: str) -> str:
+    return _hash(name.encode(errors="replace")) + "."
+
+
+def _hash(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()[:16]

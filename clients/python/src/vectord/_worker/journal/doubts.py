@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from .. import callers, signatures
 from ..cache import Stored
-from ..pauses import Pause, Pauses
+from ..pauses import Pause, Pauses, is_at_rest
 from ..signatures import Signature
 from . import turns as turns_module
 from .names import WITHIN
@@ -75,9 +75,11 @@ class Doubts(RunState):
             yield from turns.until_beginning(operation, loop)
 
     def until_outcome(self, operation: Operation, loop: Loop) -> Pauses:
-        """Yields the pauses before the function gets the outcome of an operation."""
-        if not callers.blocks_loop.get():
-            yield from operation.turns.until_outcome(operation, loop, self._is_over)
+        """Returns the pauses before the function gets the outcome of an operation."""
+        turns = operation.turns
+        if callers.blocks_loop.get() or ((loop is None or is_at_rest(loop)) and turns.takes_at_once(operation)):
+            return ()
+        return turns.until_outcome(operation, loop, self._is_over)
 
     def unreached(self) -> list[Stored]:
         """Returns the stored steps of the caller's function that this run has not reached."""

@@ -30,9 +30,10 @@ class FunctionSteps(Replay):
 
     def reach(self, name: str) -> Operation:
         """Opens the operation of a function step."""
-        if not is_name(name):
+        stored = (self._given_up.get(name) or self._stored.get(name)) if isinstance(name, str) else None  # pyright: ignore[reportUnnecessaryIsInstance]
+        if stored is None and not is_name(name):
             self._claim(name, "function")  # refuses it
-        return self.turns().begin(name, self._given_up.get(name) or self._stored.get(name))
+        return self.turns().begin(name, stored)
 
     def begin(self, operation: Operation, *, undo: bool) -> Stored | Step:
         """Returns the step of an operation if it has ended or is in a backoff. Otherwise it returns a

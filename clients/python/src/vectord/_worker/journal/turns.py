@@ -63,7 +63,8 @@ class Operation:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.turns.close(self)
+        if self.is_open:
+            self.turns.close(self)
 
 
 class Turns:
@@ -86,7 +87,7 @@ class Turns:
         self._is_dissolved = False  # see `_dissolve`
         self._places: dict[str, Mapping[str, str]] = {}  # of the waits and children that this run has stored
         self._after: tuple[Key, str] = (_BEFORE_ALL, "")
-        self._progress_at = 0.0
+        self._progress = (0, 0.0)  # the `changes` that a waiting operation has last seen, and when
         self.changes = 0
         """Counts the steps that were reached, and the turns that were taken."""
         self.peers: set[str] | None = None
@@ -134,13 +135,11 @@ class Turns:
     def _reach(self, name: str) -> dict[str, str]:
         self.changes += 1
         step = self.unreached.pop(name, None)
-        if step is not None:
-            self._progress_at = time.monotonic()
-            if self.peers is not None:
-                self.peers.add(signatures.function_in(step.signature))
+        if step is not None and self.peers is not None:
+            self.peers.add(signatures.function_in(step.signature))
 
         place = {"after": self._after[1]} if self._after[1] else {}
-        group = (step and step.beside) or next((operation.group for operation in self._open), name)
+        group = (step and step.beside) or (next(iter(self._open)).group if self._open else name)
         if group != name and (step is None or not step.ended or step.beside):
             place["beside"] = group
         return place
@@ -150,7 +149,8 @@ class Turns:
         self._open[operation] = None
         if stored is not None and stored.ended:
             self.line_up(operation, stored.key)
-        self._wake_first()
+        if len(self._open) > 1:
+            self._wake_first()
         return operation
 
     # The line.
@@ -169,9 +169,12 @@ class Turns:
 
     def close(self, operation: Operation) -> None:
         with self._lock:
-            operation.is_open = False
+            operation.is_open, operation.key = False, None
             self._open.pop(operation, None)
-            self.step_aside(operation)
+            if self._open:
+                self._wake_first()
+            else:
+                self._line.clear()
 
     def is_idle(self) -> bool:
         """Reports whether nobody waits for a turn."""
@@ -183,6 +186,17 @@ class Turns:
         with self._lock:
             first = self._first()
             return bool(self.unreached) or (first is not None and _is_stored(first))
+
+    def takes_at_once(self, operation: Operation) -> bool:
+        """Closes an operation if it is the only one, and nothing can come before its outcome. That is so
+        for most steps. In an event loop, the other branches must be at rest."""
+        with self._lock:
+            if len(self._open) > 1 or self._arriving or self._undoing or operation.key is None:
+                return False
+            if self.unreached and (self._misses_step(operation) or self._misses_predecessor(operation)):
+                return False
+            self._hand_out(operation)
+            return True
 
     def until_outcome(
         self, operation: Operation, loop: asyncio.AbstractEventLoop | None, is_over: Callable[[], bool]
@@ -236,7 +250,6 @@ class Turns:
         if operation.name:
             self._after = max(self._after, (operation.key, operation.name))
         self.changes += 1
-        self._progress_at = time.monotonic()
         self.close(operation)
 
     def _first(self) -> Operation | None:
@@ -269,9 +282,9 @@ class Turns:
     def stalled_seconds(self, since: float) -> float:
         """Returns for how long the function has made no progress, counted from `since` at most."""
         now = time.monotonic()
-        if not self._is_quiet():
-            self._progress_at = now
-        return now - max(since, self._progress_at)
+        if self._progress[0] != self.changes or not self._is_quiet():
+            self._progress = self.changes, now
+        return now - max(since, self._progress[1])
 
     def holds_suspension(self, operation: Operation, loop: asyncio.AbstractEventLoop | None, since: float) -> bool:
         """Reports whether another branch may still get an outcome, while an operation waits."""
