@@ -75,7 +75,7 @@ async function afterFirstRelease(t, name, at) {
     await ended;
     Object.assign(cashier, {isHolding: false, fault: undefined});
 
-    // It takes the name of the killed worker, and so gets its task at once.
+    // It takes the free name of the killed worker, and so gets its task at once.
     const worker = new Worker(run.queue, {url: server.url, log: quiet});
     worker.task('main', (_, task) => patterns[name](kitFor({task, baseURL: cashier.baseURL})));
     startWorker(t, worker);

@@ -15,7 +15,7 @@ import * as ai from 'ai';
 import {MockLanguageModelV4} from 'ai/test';
 import {delegationTool, generate, generateText} from 'vectord/ai';
 import {z} from 'zod';
-import {currentTask, Retry} from '../dist/index.js';
+import {Client, currentTask, local, Retry} from '../dist/index.js';
 import {atEnd, eventually, gate, needsModel, startGroup, startProgram} from './server.js';
 import {answer, client, deploy, errorOf, newQueue, server, settled, start, useServer} from './tasks.js';
 
@@ -501,6 +501,24 @@ test('an inner step that puts no data into a context is refused at once', async 
     const open = tool((_, {context}) => currentTask().step('connect', () => void (context.close = () => {})).catch(() => {}));
     const {code, message} = await errorOf(await startText(t, {...loop, model, tools: {open}, toolsContext: {open: {}}}));
     assert.deepEqual([code, message.includes('toolsContext.open.close'), chats.length], ['not_durable', true, 1]);
+});
+
+test('long: the archived task of the first release goes on', async (t) => {
+    const folder = await mkdtemp(join(tmpdir(), 'vectord-archive-'));
+    atEnd(t, () => rm(folder, {recursive: true, force: true}));
+    await promisify(execFile)('tar', ['-xzf', join(import.meta.dirname, '../../../node/testdata/formats/server-4402955e.tar.gz'), '-C', folder]);
+    const archived = await local({path: join(folder, 'data')});
+    atEnd(t, () => archived.stop());
+
+    const {tasks} = new Client(archived.url);
+    const [{taskId}] = await Array.fromAsync(tasks.list({queue: 'typescript'}));
+    const before = await tasks.steps(taskId);
+    await tasks.answer(taskId, 'approve');
+    startGroup(t, [process.execPath, join(import.meta.dirname, 'fixtures/archived.js')], {env: {...process.env, VECTORD_URL: archived.url}});
+
+    assert.equal(await tasks.result(taskId), 'It is on its way.');
+    const added = (await tasks.steps(taskId)).slice(before.length).map(({name}) => name);
+    assert.match(added.join(), /^agent\/tool 2\.1 pay \w+,agent\/model 3$/);
 });
 
 test('a model with middleware streams word by word only on request', async (t) => {
