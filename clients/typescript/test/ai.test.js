@@ -428,6 +428,19 @@ test('a run that a replay could swap is refused before it begins', async (t) => 
     }, /completed/, 3);
 });
 
+test('an agent with a client needs no name in sequential code, nor in parallel tools', async (t) => {
+    const {model, results} = await startModel(t, callsWith(['ask', {item: 'tea'}], ['ask', {item: 'milk'}]), says('Done.'));
+    const runtimeContext = {send: () => {}};
+    const helper = new ai.ToolLoopAgent({model: echoModel(), runtimeContext, prepareCall: (call) => new Promise(setImmediate).then(() => call)});
+    const ask = tool(async ({item}) => (await generate(currentTask(), helper, {prompt: item})).text);
+
+    const id = await start(t, async (task) => {
+        await task.sleep('replay', 1);
+        return (await generate(task, new ai.ToolLoopAgent({model, tools: {ask}, runtimeContext}), {prompt: 'Go'})).text;
+    });
+    assert.deepEqual([await client.tasks.result(id), results()], ['Done.', ['tea', 'milk']]);
+});
+
 test('long: the same code gets no answer to another question', {concurrency: true}, async (t) => {
     const f = (settingsFor, options, want) => t.test(String(settingsFor), async (t) => {
         const model = echoModel();
