@@ -87,7 +87,7 @@ function keepAlive(...args) {
 }
 
 for (const protocol of ['HTTP', 'MCP']) {
-    test(`${protocol === 'HTTP' ? 'long: ' : ''}two rounds over ${protocol}`, needsModel, async () => {
+    test(`long: two rounds over ${protocol}`, needsModel, async () => {
         const server = await startServer();
         let agents = [];
         try {

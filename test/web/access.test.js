@@ -73,7 +73,7 @@ test('foreign pages and names read nothing', async (t) => {
     assert.deepEqual(await call(server, 'GET', '/queues'), {queues: []});
 });
 
-both('below the path of a proxy', async (t, device) => {
+both('long: below the path of a proxy', async (t, device) => {
     const server = await serve(t);
     await fill(server);
     const {port} = new URL(server.url);
@@ -103,7 +103,7 @@ both('below the path of a proxy', async (t, device) => {
     }
 });
 
-test('a server that stops and comes back', needsModel, async (t) => {
+test('long: a server that stops and comes back', needsModel, async (t) => {
     const server = await startServer();
     await fill(server);
     const {page} = await open(t, pageOf(server), devices.desk, {allow: /ERR_|Failed to load resource/});

@@ -42,7 +42,7 @@ both('documents', async (t, device) => {
     assert.equal((await call(server, 'POST', '/collections/handbook/documents/list', {})).documents.length, 1);
 });
 
-both('PDF and office files', async (t, device) => {
+both('long: PDF and office files', async (t, device) => {
     const server = await serve(t);
     await call(server, 'PUT', '/collections/c', {vectors: {size: 256, distance: 'Cosine'}});
     const {page, check} = await open(t, pageOf(server, 'collections/c/documents'), device, {allow: /status of 400/});
@@ -66,7 +66,7 @@ both('PDF and office files', async (t, device) => {
     await page.getByRole('article', {name: 'kettles & ovens.pdf, page 1'}).getByText('vinegar').waitFor();
 });
 
-both('code and long texts', async (t, device) => {
+both('long: code and long texts', async (t, device) => {
     const server = await serve(t);
     const source = `def refund(**a, **b):\n${'    pay()\n'.repeat(25)}    return "<img src=x>${' wide'.repeat(40)}"`;
     const script = Array.from({length: 200}, (_, i) => `# step ${i}\necho ${i === 100 ? 'zebra' : i}`).join('\n');

@@ -132,7 +132,7 @@ both('contexts and searches', async (t, device) => {
     await entry(page, 'Ada lives in Oslo.').getByText('Replaces Ada lives in Berlin.').waitFor();
 });
 
-test('tasks that wait or have failed', needsModel, async (t) => {
+test('long: tasks that wait or have failed', needsModel, async (t) => {
     const {server, talk, release} = await serveConversations(t);
     await talk('ada', 'odd', undefined, ['Gibberish.']);
     await talk('ada', 'odd', undefined, ['Gibberish.'], {collection: 'other'});

@@ -41,7 +41,7 @@ both('the first memory and the first document', async (t, device) => {
         'Home Memories memories Documents handbook Tasks Runs Agents Schedules Vectors Metrics Cluster Tenants Flags Requests');
 });
 
-test('a collection opens on the tab for most of its points', needsModel, async (t) => {
+test('long: a collection opens on the tab for most of its points', needsModel, async (t) => {
     const server = await serve(t);
     await fill(server); // notes has four points and two memories
     await call(server, 'PUT', '/collections/memories/memories', {text: 'Bob plays chess.'});
@@ -63,7 +63,7 @@ test('a collection opens on the tab for most of its points', needsModel, async (
     await f('mixed?like=1', 'Points');
 });
 
-test('Home leads a token to its memories', needsModel, async (t) => {
+test('long: Home leads a token to its memories', needsModel, async (t) => {
     const key = 'a key that is long enough for tokens';
     const server = await serve(t, '--api-key', key, '--jwt-rbac');
     await call(server, 'PUT', '/collections/chats', {vectors}, key);

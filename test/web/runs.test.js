@@ -51,7 +51,7 @@ both('a failed run, and a retry from its failed step', async (t, device) => {
     assert.equal(await region(page, 'Error').count(), 0);
 });
 
-both('children that ask, fail and are cancelled', async (t, device) => {
+both('long: children that ask, fail and are cancelled', async (t, device) => {
     const server = await serve(t);
     const worker = await researcher(server);
     const root = await worker.submit();
@@ -87,7 +87,7 @@ both('children that ask, fail and are cancelled', async (t, device) => {
     assert.equal((await call(server, 'GET', `/tasks/${root}/run`)).unfinished, 0);
 });
 
-test('a large run shows its failures, and folds the rest', needsModel, async (t) => {
+test('long: a large run shows its failures, and folds the rest', needsModel, async (t) => {
     const server = await serve(t);
     const worker = await researcher(server);
     const root = await worker.submit();
@@ -101,7 +101,7 @@ test('a large run shows its failures, and folds the rest', needsModel, async (t)
     await line(page, 'read 150').waitFor();
 });
 
-test('the stream goes on without gaps after its connection breaks', needsModel, async (t) => {
+test('long: the stream goes on without gaps after its connection breaks', needsModel, async (t) => {
     const server = await serve(t);
     const streams = new Set();
     const proxy = createServer((from, to) => {

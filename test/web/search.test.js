@@ -68,7 +68,7 @@ both('points keep ids and numbers exactly', async (t, device) => {
     assert.match(saved, new RegExp(`"id":${largest}.*"n":9007199254740993,"x":1.0`));
 });
 
-both('the settings show the recall of each named vector', async (t, device) => {
+both('long: the settings show the recall of each named vector', async (t, device) => {
     const server = await serve(t);
     const vector = {size: 2, distance: 'Dot'};
     await call(server, 'PUT', '/collections/pairs', {vectors: {title: vector, body: {...vector, hnsw_config: {recall_target: 0.8}}}});

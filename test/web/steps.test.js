@@ -16,7 +16,7 @@ async function begin(t, version) {
     return {server, worker, root: await worker.submit(), task: await worker.lease()};
 }
 
-both('the running step and the newest steps of a long run', async (t, device) => {
+both('long: the running step and the newest steps of a long run', async (t, device) => {
     const {server, root, task} = await begin(t);
     for (const first of [0, 500, 1000]) {
         await task.steps(...Array.from({length: 500}, (_, i) => ({name: `turn ${first + i}`, result: i})));

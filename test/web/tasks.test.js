@@ -86,7 +86,7 @@ both('acting on queues and agents', async (t, device) => {
     await check();
 });
 
-both('a long request, a failing agent and a limit of learning', async (t, device) => {
+both('long: a long request, a failing agent and a limit of learning', async (t, device) => {
     const server = await serve(t);
     const functions = [{name: 'refund', description: 'Pays money back'}, {name: 'track', description: 'Finds parcels'}];
     for (const id of ['broken', 'healthy']) {
