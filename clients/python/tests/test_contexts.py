@@ -180,6 +180,33 @@ def test_failed_try_is_undone_and_finds_its_inner_changes_again() -> None:
     assert repr(replayed(Shop(), changes)) == repr(shop)
 
 
+def test_waiting_tool_keeps_only_the_changes_of_its_steps() -> None:
+    shop = Shop()
+    tracker = tracker_of(shop)
+
+    async def tool() -> None:
+        shop.count += 1
+        await tracker.record(doing("shop.other = 'seat'")(shop), is_step=True)
+        raise vectord.Suspended
+
+    with pytest.raises(vectord.Suspended):
+        asyncio.run(tracker.record(tool()))
+    assert (shop.count, shop.other) == (0, "seat")
+
+
+def test_shared_object_has_only_the_changes_of_its_coroutine() -> None:
+    """Other tasks use it while the coroutine waits."""
+    task: Any = Task()
+
+    async def main(shop: Shop) -> Changes:
+        hook = Tracker(task, shop, is_shared=True).record(doing("shop.count += 1", "pass")(shop))
+        (_, changes), _ = await asyncio.gather(hook, doing("shop.other = 'secret'")(shop))
+        return changes
+
+    shop = replayed(Shop(count=5), asyncio.run(main(Shop())))
+    assert (shop.count, shop.other) == (6, None)
+
+
 def test_object_that_outlives_the_function_changes_once() -> None:
     shared: list[Any] = []
     stored = recorded(Shop(other=shared), doing("shop.other.append(1); shop.count = 1"))

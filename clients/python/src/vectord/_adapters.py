@@ -12,6 +12,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
+import dataclasses
 import functools
 import hashlib
 import json
@@ -20,7 +21,7 @@ from typing import Any, Literal, NamedTuple, TypeVar
 
 import msgspec
 
-from . import AsyncRunningTask, ChildFailed, Fail, RunningTask, current_task
+from . import AsyncRunningTask, ChildFailed, Fail, RunningTask, StepPolicy, current_task
 from ._options import ChildOptions
 
 T = TypeVar("T")
@@ -72,6 +73,24 @@ def lost_call(step: str) -> str:
     """Returns the reason to park a task whose replay has skipped a stored call. The model would
     read that the call has failed, and might make it again."""
     return f"the step {step!r} has called a tool that is gone, or that now refuses this call"
+
+
+def tool_policy(policy: StepPolicy | None) -> StepPolicy:
+    """Returns the policy for the application's code. It runs once, as in its framework, unless the
+    policy asks for retries, or the code raises `Retry`."""
+    policy = dataclasses.replace(policy or StepPolicy(), has_steps=True)
+    asks_for_retries = policy.retries is not None or policy.retry_if is not None
+    return policy if asks_for_retries else dataclasses.replace(policy, retry_if=_never)
+
+
+def _never(_: Exception) -> bool:
+    return False
+
+
+def checked_stream(stream: Streamed) -> Streamed:
+    if stream not in (True, False, "text"):
+        raise ValueError(f"stream is {stream!r}, expected True, False or 'text'")
+    return stream
 
 
 def unsupported(message: str) -> Fail:
@@ -150,6 +169,10 @@ async def ask_approval(
 muted = contextvars.ContextVar("vectord_muted", default=False)
 """Whether the caller runs in a guardrail, or in a tool whose result one may block. An agent of any
 framework then sends nothing."""
+
+
+in_model_step = contextvars.ContextVar("vectord_model_step", default=False)
+"""Whether the caller reads the stream of a model for a step. It must then have its last chunk."""
 
 
 async def stream_text(task: Task, text: str, source: str) -> None:

@@ -17,6 +17,7 @@ the journal hands out outcomes in their first order.
 
 from __future__ import annotations
 
+import asyncio
 import collections
 import dataclasses
 import datetime
@@ -33,9 +34,10 @@ from typing import Any, NamedTuple, NoReturn
 import msgspec
 
 from . import _snapshots
-from ._adapters import Task, awaited
+from ._adapters import Task, awaited, fitted
 from ._worker.cache import Stored
 from ._worker.journal.names import digest
+from ._worker.pauses import follow_async
 
 LABEL_BYTES_MAX = 40  # so that the name of an inner step keeps its digest
 DEPTH_MAX = 32  # of the containers around a value
@@ -130,6 +132,12 @@ class Level:
             self._uses[self.task._journal.full_name(name)] += 1
             return unique
 
+    def without_call(self, ending: str) -> list[str]:
+        """Returns the unreached steps whose names have an ending, but not the prefix of a known call."""
+        journal = self.task._journal
+        known = {journal.full_name(fitted(prefix + ending)) for prefix in self.prefixes}
+        return [step.name for step in journal.unreached() if step.name.endswith(ending) and step.name not in known]
+
     def restart(self) -> None:
         """Counts anew, for a framework that retries a function within one try."""
         with self._lock:
@@ -147,7 +155,8 @@ class Level:
                 step = f"(named call) {_label(identity.name)}"
 
             first = self._firsts.setdefault(self.task._journal.full_name(step), (identity, described))
-            return Call(self, identity, described.digest, self.use_name(step), _doubt(identity, described, *first))
+            doubt = _doubt(identity, described, *first) if self.task.can_have_steps else ""
+            return Call(self, identity, described.digest, self.use_name(step), doubt)
 
     def _describe(self, identity: Identity) -> _Described:
         context = _describe(identity.context, identity.simplify)
@@ -200,13 +209,14 @@ class Call:
         task = self.level.task
         if self.doubt:
             self._refuse(has_paid=self.is_stored or bool(older))
-        if self.is_stored:
+        if self.is_stored or not task.can_have_steps:
             return
 
         suspects = {name for name, stored in self.level._stored.items() if self._may_be(stored)} | set(older)
         unreached = [step.name for step in task._journal.unreached() if step.name in suspects] if suspects else []
         if unreached:
-            await awaited(task._await_reached, unreached, self._unknown(unreached[0]))
+            message = self._unknown(unreached[0])
+            await follow_async(task._journal.until_reached(unreached, message, asyncio.get_running_loop()))
 
     def adopt(self, prefix: str) -> str:
         """Continues a call whose steps were stored before calls had a step of their own."""
@@ -246,12 +256,21 @@ def _doubt(call: Identity, described: _Described, first: Identity, of_first: _De
         return f"a parallel call of {call.agent!r} has a {kind} in its input, which cannot be told from another call's"
 
     objects, others = [*call.objects, *described.opaque], [*first.objects, *of_first.opaque]
-    has_same_objects = list(map(id, objects)) == list(map(id, others))
+    has_same_objects = len(objects) == len(others) and all(map(_is_same, objects, others))
     if described.digest != of_first.digest:
         return f"two calls with different inputs have the name {call.name!r}"
     if (call.in_branch or first.in_branch) and not has_same_objects:
         return f"parallel calls of {call.agent!r} have the same input, but other objects or settings"
     return ""
+
+
+def _is_same(a: object, b: object) -> bool:
+    """Plain settings may be equal instead, because each call may build its own."""
+    if isinstance(a, dict) and isinstance(b, dict):
+        return a.keys() == b.keys() and all(_is_same(item, b[key]) for key, item in a.items())
+    if isinstance(a, list | tuple) and isinstance(b, list | tuple):
+        return len(a) == len(b) and all(map(_is_same, a, b))
+    return _snapshots.is_same(a, b)
 
 
 def _known(step: Stored) -> _Known | None:

@@ -12,7 +12,8 @@ Tools work on the real context, so that parallel ones see each other as they do 
 tracker compares snapshots whenever another coroutine gets its turn, and so knows who has changed
 what. A change between two turns comes from a thread or an asyncio task of a tool, and counts for the
 next tool that goes on. So code that runs beside tools and again in each replay, such as a hook, must
-go through `repeated`. Otherwise its changes would be stored, and made twice.
+go through `repeated`. Otherwise its changes would be stored, and made twice. The steps within a tool
+have records of their own, which `keepers` stores.
 
 A replay may reach parallel tools in another order. So changes have a logical time: the latest value
 of a key wins, appended items find their places, and changes of a number add up.
@@ -37,6 +38,8 @@ from typing import Any, NamedTuple, TypeVar
 from . import _snapshots
 from ._adapters import Task
 from ._snapshots import ABSENT, Missing, Part, Unstorable, is_same
+from ._worker import keepers
+from .errors import Suspended
 
 T = TypeVar("T")
 
@@ -57,6 +60,8 @@ class _Edit(NamedTuple):
     old: Any
     new: Any
     name: str = ""
+    is_stored: bool = False
+    """A step within the tool has it."""
 
     @property
     def is_splice(self) -> bool:
@@ -72,8 +77,12 @@ class _Record:
     """The changes of one try of a tool."""
 
     is_stored: bool = True
+    is_step: bool = False
+    """It is a step within a tool."""
     changes: Changes = dataclasses.field(default_factory=list)
     edits: list[_Edit] = dataclasses.field(default_factory=list)
+    stored: Changes = dataclasses.field(default_factory=list)
+    """The changes for its step, once it has ended."""
 
     def take_over(self, other: _Record) -> None:
         self.changes += other.changes
@@ -114,11 +123,24 @@ class Tracker:
         trackers: dict[int, Tracker] = vars(task).setdefault(_TRACKERS, {})
         return trackers.get(id(context)) or trackers.setdefault(id(context), cls(task, context))
 
-    def __init__(self, task: Task, context: object) -> None:
-        self._task = task
+    def __init__(
+        self,
+        task: Task,
+        context: object,
+        *,
+        is_foreign: Callable[[object], bool] | None = None,
+        is_shared: bool = False,
+    ) -> None:
+        """`is_foreign` tells the values whose contents do not count. With `is_shared`, other tasks
+        may change the context too, so only the changes of a recorded coroutine itself count."""
+        self.task = task
+        self.lost: list[str] = []
+        """Describes the changes that could not be stored."""
         self._context = context
+        self._is_foreign = is_foreign
+        self._is_shared = is_shared
         self._lock = threading.RLock()  # guards the fields below
-        self._snapshot = _snapshots.take(context)
+        self._snapshot = self._take()
         self._names = _snapshots.Names()
         self._running: list[_Record] = []
         self._turn: _Record | None = None  # of the tool whose coroutine runs at this moment
@@ -129,38 +151,66 @@ class Tracker:
         self._written: dict[tuple[int, Any], int] = {}  # the changed keys, and when a replay has set each
         self._appended: dict[int, list[list[int]]] = {}  # times and indexes, for each list
 
-    async def record(self, call: Awaitable[T], *, undo: bool = False) -> tuple[T, Changes]:
+    async def record(self, call: Awaitable[T], *, undo: bool = False, is_step: bool = False) -> tuple[T, Changes]:
         """Awaits the call of a tool, and returns its result and its changes. If it raises an error,
         its changes are undone, because the step is tried again or stores none. With `undo`, they
         are undone in any case."""
         if not self._snapshot:  # the context cannot change
             return await call, []
 
-        outer, record = self._enclosing(), _Record()
+        with self.recording(undo=undo, is_step=is_step) as record:
+            result = await _in_turns(call, lambda: self._turn_of(record))
+        return result, record.stored
+
+    @contextlib.contextmanager
+    def recording(self, *, undo: bool = False, is_step: bool = False) -> Generator[_Record]:
+        """Like `record`, for a block that may run in a thread."""
+        outer, record = self._enclosing(), _Record(is_step=is_step)
         with self._lock:
             self._settle_others()
+            if outer is not None:
+                self._claim(outer)
             self._running.append(record)
 
         token = _records.set((*_records.get(), (self, record)))
+        keeping = keepers.around.set(tuple(dict.fromkeys([*keepers.around.get(), self])))
         try:
-            result = await _in_turns(call, lambda: self._turn_of(record))
+            yield record
         except GeneratorExit:
             raise
-        except BaseException:
+        except BaseException as e:
+            if isinstance(e, Suspended):  # its finished steps still count, also for the tools beside it
+                record.edits = [edit for edit in record.edits if not edit.is_stored]
             self._end(record, undo=True)
             raise
         finally:
             with contextlib.suppress(ValueError):  # the garbage collector closes it from elsewhere
                 _records.reset(token)
+                keepers.around.reset(keeping)
 
         self._end(record, undo=undo)
-        if undo:
-            return result, []
+        if self._is_foreign is None:
+            self.warn()
+        if not undo:
+            record.stored = sorted(record.changes, key=lambda change: change["time"]) if record.is_stored else []
+            if outer is not None:
+                record.edits = _stored(record.edits)
+                outer.take_over(record)
 
-        changes = sorted(record.changes, key=lambda change: change["time"])
-        if outer is not None:
-            outer.take_over(record)
-        return result, changes
+    def forget(self) -> None:
+        """Keeps the changes of the caller's record out of its step, because a replay runs its code."""
+        if (record := self._enclosing()) is not None:
+            record.is_stored = False
+
+    def warn(self) -> None:
+        """Logs the changes that could not be stored."""
+        while self.lost:
+            self.task.log(f"{self.lost.pop(0)}, which cannot be stored: a replay will lack it", "warning")
+
+    @property
+    def parts(self) -> _snapshots.Snapshot:
+        """Those of the latest snapshot. The result does not change."""
+        return self._snapshot
 
     async def repeated(self, call: Awaitable[T]) -> T:
         """Awaits code that runs again in each replay, so that no tool beside it gets its changes."""
@@ -184,16 +234,19 @@ class Tracker:
 
             owner = self._enclosing() or _Record()
             owner.changes += new
-            owner.edits += self._catch_up()
+            owner.edits += _stored(self._catch_up())
 
     def check(self) -> None:
         """Parks the task if stored changes do not fit the context. Call it between the turns of a
         model, when all tools have ended."""
         with self._lock:
             if self._early and not self._running:
-                self._task.park("a tool has changed a part of the context that is gone, or whose class is gone")
+                self.task.park("a step has changed a part of the context that is gone, or whose class is gone")
 
     # Who has changed what.
+
+    def _take(self) -> _snapshots.Snapshot:
+        return _snapshots.take(self._context, self._is_foreign)
 
     def _enclosing(self) -> _Record | None:
         """Returns the record of the tool in which the caller runs."""
@@ -207,7 +260,7 @@ class Tracker:
             if self._has_rivals(owner):
                 self._settle_others()
             if is_tool:
-                owner.take_over(self._unclaimed)
+                self._claim(owner)
             interrupted, self._turn = self._turn, owner
 
         try:
@@ -218,12 +271,18 @@ class Tracker:
                 if self._has_rivals(owner):
                     self._settle(owner)
 
+    def _claim(self, owner: _Record) -> None:
+        """Gives an owner the changes between turns. A running step has the better claim, because the
+        changes of a tool that waits are undone."""
+        if owner.is_step or not any(record.is_step for record in self._running):
+            owner.take_over(self._unclaimed)
+
     def _has_rivals(self, owner: _Record) -> bool:
-        return any(record is not owner for record in self._running)
+        return self._is_shared or any(record is not owner for record in self._running)
 
     def _settle_others(self) -> None:
         """Takes note of the changes that were made before the caller's."""
-        if not self._running:
+        if not self._running or (self._is_shared and self._turn is None):
             self._settle(None)
         elif self._turn is not None:
             self._settle(self._turn)
@@ -234,7 +293,7 @@ class Tracker:
         with self._lock:
             self._running.remove(record)
             self._settle(record)
-            record.take_over(self._unclaimed)
+            self._claim(record)
 
             if undo:
                 self._undo(record)
@@ -243,7 +302,7 @@ class Tracker:
 
     def _settle(self, owner: _Record | None) -> None:
         """Gives an owner all changes since the last snapshot."""
-        before, after = self._snapshot, _snapshots.take(self._context)
+        before, after = self._snapshot, self._take()
         self._snapshot = after
         edits = [edit for key in before.keys() & after.keys() for edit in _compare(before[key], after[key])]
         if not edits:
@@ -265,7 +324,7 @@ class Tracker:
                 written = self._write(edit, writer)
             except Unstorable as e:
                 where = ".".join(map(str, ("context", *before[id(edit.part)].path, edit.key)))
-                self._task.log(f"{where} has got a {e}, which cannot be stored: a replay will lack it", "warning")
+                self.lost.append(f"{where} has got a {e}")
                 continue
 
             edit = edit._replace(name=f"{change['id']}.{len(change['edits'])}")
@@ -286,7 +345,7 @@ class Tracker:
             return written | {"old": writer.write(tuple(edit.old)), "new": writer.write(tuple(edit.new))}
 
         if type(edit.old) in _NUMBERS:
-            written |= {"old": writer.write(edit.old), "again": edit.place in self._written}
+            written |= {"old": writer.write(edit.old), "again": self._is_shared or edit.place in self._written}
         return written | {"new": writer.write(edit.new)}
 
     # Making changes again, and undoing them.
@@ -308,7 +367,7 @@ class Tracker:
                     made.append(self._redo(edit, written, change["time"]))
                     _made.add(edit)
 
-        self._snapshot = _snapshots.take(self._context)
+        self._snapshot = self._take()
         return made
 
     def _read(self, written: dict[str, Any], name: str) -> _Edit:
@@ -364,7 +423,7 @@ class Tracker:
                 _snapshots.put(edit.part, edit.key, present - (edit.new - edit.old))
 
         self._seen -= {change["id"] for change in record.changes}
-        self._snapshot = _snapshots.take(self._context)
+        self._snapshot = self._take()
 
 
 @types.coroutine
@@ -390,6 +449,10 @@ def _in_turns(
             raise
         except BaseException as e:
             resume, given = steps.throw, e
+
+
+def _stored(edits: list[_Edit]) -> list[_Edit]:
+    return [edit._replace(is_stored=True) for edit in edits]
 
 
 def _compare(before: Part, after: Part) -> Iterator[_Edit]:
@@ -419,8 +482,9 @@ def _splice(edit: _Edit) -> None:
 
     index = next(found, edit.key)
     items[index : index + count] = edit.new
-    edit.part.clear()
-    edit.part.extend(items)
+    kind: Any = list if isinstance(edit.part, list) else collections.deque  # a subclass has reacted once
+    kind.clear(edit.part)
+    kind.extend(edit.part, items)
 
 
 def _are_numbers(*values: Any) -> bool:

@@ -15,7 +15,7 @@ import enum
 import functools
 import sys
 import types
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 import msgspec
@@ -45,13 +45,15 @@ class Part(NamedTuple):
     """A shallow copy: a list of items, or a dict. The members of a set are keys."""
     path: tuple[Any, ...]
     """The keys that lead to it from the context."""
+    is_foreign: bool = False
+    """Others own it, so changes may refer to it, but its contents do not count."""
 
 
 Snapshot = dict[int, Part]
 """The parts of a context, by their ids."""
 
 
-def take(context: Any) -> Snapshot:
+def take(context: Any, is_foreign: Callable[[object], bool] | None = None) -> Snapshot:
     """Returns what a context holds now."""
     package = _package_of(type(context))
     snapshot: Snapshot = {}
@@ -60,6 +62,8 @@ def take(context: Any) -> Snapshot:
     left = collections.deque[tuple[Any, tuple[Any, ...]]]([(context, ())])
     while left:
         value, path = left.popleft()
+        if is_foreign is not None and is_foreign(value):
+            snapshot.setdefault(id(value), Part(value, {}, path, is_foreign=True))
         if id(value) in snapshot or not is_part(type(value), package):
             continue
 
@@ -90,8 +94,12 @@ def is_part(kind: type, package: str = "") -> bool:
     if dataclasses.is_dataclass(kind) or hasattr(kind, "model_fields"):
         return True
 
+    return _package_of(kind) == package or not _is_installed(kind)
+
+
+def _is_installed(kind: type) -> bool:
     file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
-    return _package_of(kind) == package or not any(folder in file for folder in _LIBRARY_FOLDERS)
+    return any(folder in file for folder in _LIBRARY_FOLDERS)
 
 
 def contents_of(part: Any) -> Any:
@@ -230,12 +238,18 @@ class Writer:
         return {"json": stored.data.decode(), "shape": stored.shape}
 
     def _write_new(self, part: Part) -> Any:
+        if part.is_foreign:
+            raise Unstorable
+
         value = part.value
         name = self._new[id(value)] = f"{self._prefix}.{len(self._new)}"
         self._names.add(name, value)
 
-        generic = getattr(value, "__pydantic_generic_metadata__", {})
-        written: dict[str, Any] = {"name": name, "class": shapes.name_of(generic.get("origin") or type(value))}
+        kind = getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
+        if isinstance(value, list) and _is_installed(kind) and getattr(value, "__dict__", None):
+            kind = list  # the class would lack its attributes
+
+        written: dict[str, Any] = {"name": name, "class": shapes.name_of(kind)}
         if isinstance(value, collections.deque):
             written["maxlen"] = value.maxlen
         if isinstance(value, collections.defaultdict):

@@ -13,7 +13,7 @@ from typing import Any, NoReturn, TypeVar, Unpack, overload
 
 from .. import _json, _scope, errors
 from .._options import ChildOptions
-from . import callers, inputs, outcomes
+from . import callers, inputs, keepers, outcomes
 from .awaiting import Calls, Pending
 from .cache import Stored
 from .decoders import result_decoder
@@ -172,9 +172,11 @@ class AsyncRunningTask(BaseTask):
                 if not step.ended:
                     await self._suspend(operation, Open([step.name]))
                 await follow_async(journal.until_outcome(operation, loop))
+                keepers.restore(journal, step)
                 return journal.outcome(step, decode)
 
-            call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+            run = functools.partial(function, *args, **kwargs)
+            call = StepCall(run, decode, returns is not None, policy, keepers.of_caller(journal))
             await self._run_apart(step, call)
 
             if step.outcome is None:
@@ -278,6 +280,8 @@ class AsyncRunningTask(BaseTask):
         limit = asyncio.timeout(seconds)
         try:
             async with limit:
+                if call.keepers:
+                    return await keepers.keep(self._journal, step, call.keepers, _called(call))
                 return await _resolved(call.run())
         except TimeoutError as e:
             if seconds is None or not limit.expired():
@@ -418,11 +422,6 @@ class AsyncRunningTask(BaseTask):
         if (signal := self._journal.stream(chunk, source, type, asyncio.get_running_loop())) is not None:
             await signal.wait_async()
 
-    async def _await_reached(self, names: Iterable[str], message: str) -> None:
-        """For adapters: returns once this run has reached stored steps of the caller's function. If it
-        stops making progress before, the task is parked with the message."""
-        await follow_async(self._journal.until_reached(names, message, asyncio.get_running_loop()))
-
     async def _call_child(self, child: NewChild, returns: Any) -> Any:
         await follow_async(self._waiter.until_submission(child, asyncio.get_running_loop()))
         return await self._wait(lambda: self._waiter.call(child, returns))
@@ -459,6 +458,10 @@ class AsyncRunningTask(BaseTask):
             if signal is not None:
                 await signal.wait_async()
             await asyncio.sleep(LINGER_SECONDS)
+
+
+async def _called(call: StepCall) -> Any:
+    return await _resolved(call.run())
 
 
 async def _resolved(value: Any) -> Any:

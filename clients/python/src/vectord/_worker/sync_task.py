@@ -12,7 +12,7 @@ from typing import Any, NoReturn, TypeVar, Unpack, overload
 
 from .. import _json, _scope, errors
 from .._options import ChildOptions
-from . import inputs
+from . import inputs, keepers
 from .cache import Stored
 from .decoders import result_decoder
 from .interrupter import Interrupter
@@ -121,10 +121,12 @@ class RunningTask(BaseTask):
                 if not step.ended:
                     self._suspend(operation, Open([step.name]))
                 follow(journal.until_outcome(operation, None))
+                keepers.restore(journal, step)
                 return journal.outcome(step, decode)
 
             try:
-                call = StepCall(functools.partial(function, *args, **kwargs), decode, returns is not None, policy)
+                run = functools.partial(function, *args, **kwargs)
+                call = StepCall(run, decode, returns is not None, policy, keepers.of_caller(journal))
                 self._run(step, call)
             finally:
                 journal.end(step, delivered=True)
@@ -177,7 +179,10 @@ class RunningTask(BaseTask):
         assert trying is not None
 
         def run() -> Any:
-            return _finished(call.run())
+            if not call.keepers:
+                return _finished(call.run())
+            with keepers.keeping(self._journal, step, call.keepers):
+                return _finished(call.run())
 
         try:
             if threading.get_ident() == self._thread and call.policy.timeout is None:

@@ -26,6 +26,7 @@ from .journal import Journal, is_cleaning_up
 from .journal.names import digest
 from .journal.state import Step
 from .journal.turns import Operation
+from .keepers import Keeper
 from .outcomes import Leased, Outcome
 from .policy import StepPolicy
 from .signatures import Signature
@@ -49,6 +50,7 @@ class StepCall(NamedTuple):
     decode: Decode | None
     converts: bool
     policy: StepPolicy
+    keepers: Sequence[Keeper]
 
 
 class BaseTask:

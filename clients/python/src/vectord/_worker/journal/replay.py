@@ -14,7 +14,7 @@ from .. import failures, outcomes, shapes
 from ..cache import Stored
 from ..sender import Entry
 from .doubts import Doubts
-from .names import GIVEN_UP, derived_name
+from .names import GIVEN_UP, NOTE, derived_name
 from .state import Step, Unmarked, within_field
 
 
@@ -53,6 +53,27 @@ class Replay(Doubts):
             mark = {"name": derived_name(name, GIVEN_UP), "result": self._marked[name], **within_field(outer)}
             self.outbox.offer(Entry("step", msgspec.json.encode(mark)))
         return bool(names)
+
+    def store_note(self, step: Step, changes: list[Any]) -> None:
+        """Sends the changes of a try before its result. See `keepers`."""
+        with self._lock:
+            earlier = self._notes_of(step.name) if changes else []
+            if earlier or any(changes):
+                name = derived_name(step.name, f"{len(earlier) + 1} {NOTE}")
+                self._notes[name] = msgspec.Raw(msgspec.json.encode(changes))
+                note = {"name": name, "result": self._notes[name], **within_field(step.outer)}
+                self.outbox.add(Entry("step", msgspec.json.encode(note)))
+
+    def last_note(self, name: str) -> list[Any]:
+        with self._lock:
+            notes = self._notes_of(name)
+        return msgspec.json.decode(notes[-1]) if notes else []
+
+    def _notes_of(self, step: str) -> list[msgspec.Raw]:
+        notes: list[msgspec.Raw] = []
+        while (name := derived_name(step, f"{len(notes) + 1} {NOTE}")) in self._notes or name in self._stored:
+            notes.append(self._notes[name] if name in self._notes else self._stored[name].result)
+        return notes
 
     def is_marked(self, name: str) -> bool:
         return name in self._marked or (bool(self._stored) and derived_name(name, GIVEN_UP) in self._stored)

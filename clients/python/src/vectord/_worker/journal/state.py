@@ -106,6 +106,7 @@ class RunState(_scope.Run):
         self._given_up: dict[str, Stored] = {}  # steps of this run whose callers were cancelled
         self._unmarked: dict[str, Unmarked] = {}  # see `give_up`
         self._marked: dict[str, float] = {}  # by this run
+        self._notes: dict[str, Any] = {}  # of this run, as JSON
         self._used: set[str] = set()
         self._finished: set[str] = set()  # the function steps that have ended in this run
         self._reached: set[str] = set()  # the names of questions; unlike in `_used`, they stay

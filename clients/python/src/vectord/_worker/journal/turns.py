@@ -23,7 +23,7 @@ from collections.abc import Callable, Generator, Iterable, Mapping
 from .. import signatures
 from ..cache import Key, Stored
 from ..pauses import Pause, Pauses
-from .names import GIVEN_UP, derived_name, is_unnamed_question
+from .names import GIVEN_UP, NOTE, derived_name, is_unnamed_question
 
 PATIENCE_SECONDS = 10.0
 """How long a replay waits without any progress for a stored step that no branch has reached."""
@@ -76,7 +76,7 @@ class Turns:
         self._is_quiet = is_quiet  # no step of the function runs; never call it with the lock
         self._stored = {step.name: step for step in stored}
         self._lock = threading.RLock()  # guards the fields below, and is taken after all others
-        self.unreached = {name: step for name, step in self._stored.items() if not name.endswith(GIVEN_UP)}
+        self.unreached = {name: step for name, step in self._stored.items() if not name.endswith((GIVEN_UP, NOTE))}
         self._due = _by_group(self._stored)
         self._groups = set(self._due)
         self._by_signature: dict[str, list[Stored]] | None = None
@@ -272,7 +272,7 @@ class Turns:
             if self._by_signature is None:
                 self._by_signature = {}
                 for step in self._stored.values():
-                    if not step.name.endswith(GIVEN_UP):
+                    if not step.name.endswith((GIVEN_UP, NOTE)):
                         self._by_signature.setdefault(step.signature, []).append(step)
             return self._by_signature.get(signature, [])
 
