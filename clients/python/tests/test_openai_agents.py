@@ -120,7 +120,8 @@ def test_steps_and_requests(start: Start, model: ModelServer, api: str) -> None:
     assert ledger.lines() == ["lookup milk", "lookup tea", "pay tea"]
     names = ["model 1", "tool 1.1 lookup d37bf1", "tool 1.2 lookup f1a4cd", "model 2"]
     names += ["approval 2.1 pay", "tool 2.1 pay d37bf1", "model 3"]
-    assert sorted(task.steps()) == sorted(["replay", *(f"shop/{name}" for name in names)])
+    assert task.steps()[0].startswith("(call) shop ")
+    assert sorted(task.steps()[1:]) == sorted(["replay", *(f"shop/{name}" for name in names)])
 
     async def plain() -> None:
         agent = shopper(api, tools=[lookup, dataclasses.replace(pay, needs_approval=False)])
@@ -158,7 +159,7 @@ def test_failing_model(start: Start, model: ModelServer, api: str) -> None:
         Reply("Half a", broken="abruptly"),
     ]
     model.script = lambda r: failures[r.repeats] if r.results and r.repeats < len(failures) else shopping(r)
-    task = start(running(shopper(api, model_settings=agents.ModelSettings(include_usage=True))))
+    task = start(running(shopper(api)))
     assert task.result() == PRICES
     assert "".join(task.chunks()) == f"Let me look. {PRICES}"
     assert (len(model.requests), ledger.lines()) == (6, ["lookup milk", "lookup tea"])
@@ -226,7 +227,7 @@ def test_failing_tools(start: Start, model: ModelServer) -> None:
         await asyncio.Event().wait()
 
     model.script = in_turns(Reply(calls=[Call("explained"), Call("retried"), Call("slow")]))
-    task = start(running(shopper(tools=[explained, retried, slow])))
+    task = start(running(shopper(tools=[explained, retried, slow]), policy=vectord.StepPolicy(retries=1)))
     results = task.result().split(" | ")
     assert "error" in results[0] and results[1] == "at last" and "timed out" in results[2]
     assert ledger.lines() == ["explained", "retried", "retried"]
@@ -484,7 +485,7 @@ def test_wrong_arguments_of_a_handoff_do_not_park(start: Start, model: ModelServ
     model.script = in_turns(Reply(calls=[Call("transfer_to_cashier")]))
     task = start(main)
     task.result()
-    assert task.steps() == ["shop/model 1", "shop/result 1.1"]
+    assert task.steps()[1:] == ["shop/model 1", "shop/hook handoff 1", "shop/result 1.1"]
 
 
 @pytest.mark.long
@@ -522,8 +523,12 @@ def compacting_branches() -> agents.Session:
 
 
 async def twice(_: None, task: AsyncRunningTask) -> None:
-    await run(task, shopper(), "tea")
-    await run(task, shopper(), "milk")
+    await run(task, shopper(), "tea", name="shop")
+    await run(task, shopper(), "milk", name="shop")
+
+
+async def parallel(_: None, task: AsyncRunningTask) -> None:
+    await asyncio.gather(run(task, shopper(), "tea", context={"client": openai.AsyncOpenAI()}))
 
 
 def blocking(_: None, task: vectord.RunningTask) -> Any:
@@ -534,7 +539,8 @@ REFUSED: dict[str, Callable[[], Callable[..., Any]]] = {
     "ComputerTool": lambda: running(shopper(handoffs=[agents.handoff(shopper(tools=[browser().as_tool("a", "b")]))])),
     "input queue": lambda: running(shopper(), run_config={"input_queue": agents.RunInputQueue()}),
     "branches": lambda: running(shopper(), session=compacting_branches()),
-    "twice": lambda: twice,
+    "different inputs": lambda: twice,
+    "AsyncOpenAI in its input": lambda: parallel,
     "AsyncRunningTask": lambda: blocking,
 }
 
@@ -543,5 +549,5 @@ REFUSED: dict[str, Callable[[], Callable[..., Any]]] = {
 @pytest.mark.parametrize("reason", REFUSED)
 def test_refusals(start: Start, model: ModelServer, reason: str) -> None:
     failure = start(REFUSED[reason]()).failure()
-    assert failure.code in ("not_durable", "duplicate_step") and reason in str(failure)
-    assert len(model.requests) == (2 if reason == "twice" else 0)
+    assert failure.code == "not_durable" and reason in str(failure)
+    assert len(model.requests) == (2 if reason == "different inputs" else 0)

@@ -22,7 +22,7 @@ from agents.extensions.memory import AdvancedSQLiteSession, EncryptedSession
 from model_server import Call, Reply, Request
 from openai.types.chat import ChatCompletionChunk
 from openai.types.responses import Response, ResponseCompletedEvent
-from patterns import Check, Pattern, apay, change, check, pattern, patterns_of, pay
+from patterns import Check, Pattern, apay, change, check, pattern, patterns_of, pay, pay_and_fail
 
 import vectord
 from vectord.openai_agents import run
@@ -31,6 +31,7 @@ __all__ = ["check"]
 
 Task = vectord.AsyncRunningTask | None
 FOLDER = "PATTERN_FOLDER"
+RETRIES = vectord.StepPolicy(retries=4)
 
 agents.set_tracing_disabled(True)
 
@@ -65,8 +66,9 @@ def decide(question: Any) -> Any:
 
 
 async def go(task: Task, first: Agent[Any], input: Any = "Hello", name: str | None = None, **options: Any) -> Any:
+    policy = options.pop("policy", RETRIES)
     if task is not None:
-        return await run(task, first, input, name=name, **options)
+        return await run(task, first, input, name=name, policy=policy, **options)
 
     result = await agents.Runner.run(first, input, **options)
     while result.interruptions:
@@ -124,7 +126,7 @@ async def customer_service(task: Task) -> Any:
         return await apay(f"seat {item} on {context.context.flight}")
 
     async def on_handoff(context: RunContextWrapper[Booking]) -> None:
-        context.context.flight = "FLT-1"
+        context.context.flight = await apay("FLT-1")
 
     plan: Any = [["transfer_to_seats", {}]], calls("update_seat", "1A")
     seats = agent("seats", *plan, tools=[update_seat])
@@ -168,6 +170,68 @@ async def context_with_hooks(task: Task) -> Any:
     cart = Cart()
     shop = agent("shop", calls("add", "tea", "jam"), [["order", {}]], tools=[add, order])
     return [summary(await go(task, shop, context=cart, hooks=Counting())), cart.items, cart.events]
+
+
+class Billing(agents.RunHooks[Any]):
+    def __init__(self) -> None:
+        self.bills: list[str] = []
+        self.tools = 0
+
+    async def on_llm_start(self, context: Any, agent: Any, system_prompt: Any, input_items: list[Any]) -> None:
+        input_items.insert(0, {"role": "user", "content": await apay(f"hint for {len(input_items)}")})
+
+    async def on_llm_end(self, context: Any, agent: Any, response: Any) -> None:
+        self.bills.append(await apay(f"bill {len(self.bills)}"))
+
+    async def on_tool_start(self, context: Any, agent: Any, tool: Any) -> None:
+        self.tools += 1
+        await apay(f"log {context.tool_arguments}")
+
+
+class Greeting(agents.AgentHooks[Any]):
+    async def on_end(self, context: Any, agent: Any, output: Any) -> None:
+        await apay("goodbye")
+
+
+@pattern(planned)
+async def counting_hooks(task: Task) -> Any:
+    billing = Billing()
+    result = await go(task, agent("shop", calls("buy", "tea", "jam"), tools=[buy], hooks=Greeting()), hooks=billing)
+    return [summary(await go(task, agent("judge"), result.final_output)), billing.bills, billing.tools]
+
+
+@pattern(planned)
+async def tool_fails_after_its_effect(task: Task) -> Any:
+    @function_tool(failure_error_function=None)
+    def charge(item: str) -> str:
+        pay_and_fail(item)
+
+    with pytest.raises(agents.UserError):
+        await go(task, agent("shop", calls("charge", "card"), tools=[charge]), policy=None)
+    return summary(await go(task, agent("apologizer")))
+
+
+@pattern(planned)
+async def inner_step_changes_context(task: Task) -> Any:
+    @function_tool
+    async def book(context: RunContextWrapper[Booking], item: str) -> str:
+        async def reserve() -> None:
+            context.context.seat = await apay(item)
+
+        await (reserve() if task is None else task.step("reserve", reserve))
+        return "approve" if task is None else await task.ask("Book it?")
+
+    booking = Booking()
+    await go(task, agent("desk", calls("book", "1A"), tools=[book]), context=booking)
+    return booking.seat
+
+
+@pattern(planned, changes=["reversed"])
+async def runs_without_names(task: Task) -> Any:
+    writer, topics = agent("writer"), ["jam", "tea", "tea"] if change() else ["tea", "tea", "jam"]
+    drafts = await asyncio.gather(*(go(task, writer, topic) for topic in topics))
+    answers = sorted([topic, draft.final_output] for topic, draft in zip(topics, drafts, strict=True))
+    return [answers, summary(await go(task, writer, "more"))]
 
 
 @pattern(planned, answer=decide)
@@ -341,9 +405,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize(
-    "pattern", [pytest.param(context_with_hooks, marks=pytest.mark.long), agents_as_tools], ids=str
-)
+@pytest.mark.parametrize("pattern", [agents_as_tools, counting_hooks, tool_fails_after_its_effect], ids=str)
 def test_replays(check: Check, pattern: Pattern) -> None:
     check.replays(pattern)
 
@@ -351,4 +413,4 @@ def test_replays(check: Check, pattern: Pattern) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("pattern", patterns_of(__name__), ids=str)
 def test_faults(check: Check, pattern: Pattern) -> None:
-    check.faults(pattern)
+    check.faults(pattern, cut=True)

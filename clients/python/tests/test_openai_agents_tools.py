@@ -182,6 +182,7 @@ def test_first_changes_of_a_handoff_count(start: Start, model: ModelServer) -> N
 
         drawn: list[int] = []
         link = agents.handoff(Agent[Any]("cashier", model=llm()), on_handoff=draw)
+        link._agent_ref = None  # as if it was made by hand
         await running(shopper(handoffs=[link]), context=drawn)(None, task)
         return drawn
 

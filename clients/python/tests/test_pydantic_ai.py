@@ -32,7 +32,6 @@ from pydantic_ai.capabilities import HandleDeferredToolCalls
 from pydantic_ai.messages import ModelMessage, ModelResponse, TextPart
 from pydantic_ai.models.function import AgentInfo, FunctionModel
 from pydantic_ai.models.openai import OpenAIChatModel
-from pydantic_ai.profiles.openai import OpenAIModelProfile
 from pydantic_ai.providers.openai import OpenAIProvider
 
 import vectord
@@ -71,10 +70,9 @@ class Shop:
             return "refunded"
 
         openai = AsyncOpenAI(base_url=self.model.url, api_key="none", max_retries=0)
-        profile = OpenAIModelProfile(openai_chat_streaming_requires_finish_reason=True)
         durability = durability or VectordDurability(model_policy=QUICKLY, tool_policy=QUICKLY)
         return Agent(
-            OpenAIChatModel("stand-in", provider=OpenAIProvider(openai_client=openai), profile=profile),
+            OpenAIChatModel("stand-in", provider=OpenAIProvider(openai_client=openai)),
             name=options.pop("name", "shop"),
             tools=[price, Tool(refund, requires_approval=True), *tools],
             capabilities=[*options.pop("capabilities", ()), durability],
@@ -201,7 +199,7 @@ def test_tools_approvals_and_tokens(shop: Shop, way: str) -> None:
         *(f"{call} show result" for call in ("1.1", "1.2", "2.1", "3.1", "3.2")),
     ]
     names = {step.name for step in shop.client.tasks.steps(id)}
-    assert names == {"agent run: start", *(f"shop: turn {name}" for name in turns)}
+    assert {name for name in names if not name.startswith("(call) shop ")} == {f"shop: turn {name}" for name in turns}
 
 
 @pytest.mark.parametrize("deployment", DEPLOYMENTS)
@@ -321,7 +319,7 @@ def test_killed_worker(shop: Shop, tmp_path: Path) -> None:
     "failure",
     [
         pytest.param(Reply("Lost words", broken="abruptly"), id="hangup"),
-        pytest.param(Reply("Lost words", broken="quietly"), id="unfinished", marks=long),
+        pytest.param(Reply("Lost words", broken="quietly"), id="unfinished"),
         pytest.param(Reply(status=429), id="429", marks=long),
         pytest.param(Reply(status=500), id="500", marks=long),
     ],
@@ -485,6 +483,20 @@ def test_event_handler_and_no_stream(shop: Shop) -> None:
     inside, seen[:] = list(seen), []
     asyncio.run(output(agent))
     assert inside == seen and "function_tool_result" in seen
+
+
+@long
+def test_failed_event_handler_costs_no_other_call(shop: Shop) -> None:
+    async def broken(ctx: RunContext[None], events: Any) -> None:
+        async for _ in events:
+            pass
+        raise KeyError
+
+    shop.script(lambda request: Reply("Hi", broken=None if request.repeats else "abruptly"))
+    durability = VectordDurability(model_policy=QUICKLY, event_stream_handler=broken)
+    with shop.task(runner(shop.agent(durability=durability))) as id, pytest.raises(vectord.TaskFailed) as failed:
+        shop.result(id)
+    assert (failed.value.code, len(shop.model.requests)) == ("KeyError", 2)
 
 
 @long

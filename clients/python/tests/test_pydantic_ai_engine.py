@@ -15,7 +15,7 @@ from vectord.pydantic_ai import VectordDurability
 
 long = pytest.mark.long
 QUICKLY = vectord.StepPolicy(retries=2, backoff=0.001)
-OWN_STEP = re.compile(r": start$| show( |$)")  # the suites count only the operations of Pydantic AI
+OWN_STEP = re.compile(r"^\((named )?call\) | show( |$)")  # the suites count only the operations of Pydantic AI
 
 
 class Engine:

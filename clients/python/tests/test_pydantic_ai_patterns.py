@@ -1,6 +1,7 @@
 """Compares the documented patterns of Pydantic AI in tasks with their plain runs. See patterns.py."""
 
 import asyncio
+import contextvars
 import dataclasses
 from collections.abc import Callable
 from typing import Any
@@ -8,7 +9,7 @@ from typing import Any
 import pytest
 from model_server import Call, Reply, Request
 from openai import AsyncOpenAI, DefaultAsyncHttpxClient
-from patterns import Check, Pattern, apay, change, check, model_url, pattern, patterns_of, pay
+from patterns import Check, Pattern, apay, change, check, model_url, pattern, patterns_of, pay, pay_and_fail
 from pydantic import BaseModel
 from pydantic_ai import (
     Agent,
@@ -16,10 +17,12 @@ from pydantic_ai import (
     DeferredToolResults,
     ModelMessage,
     ModelRequest,
+    ModelResponse,
     ModelRetry,
     PromptedOutput,
     RunContext,
     TextOutput,
+    TextPart,
     Tool,
     ToolApproved,
     ToolDefinition,
@@ -29,8 +32,9 @@ from pydantic_ai import (
     UsageLimitExceeded,
     UsageLimits,
 )
-from pydantic_ai.capabilities import HandleDeferredToolCalls, Hooks, ProcessHistory
-from pydantic_ai.models.openai import OpenAIChatModel
+from pydantic_ai.capabilities import AbstractCapability, HandleDeferredToolCalls, Hooks, ProcessHistory
+from pydantic_ai.exceptions import SkipModelRequest, SkipToolExecution
+from pydantic_ai.models.openai import OpenAIChatModel, OpenAIResponsesModel
 from pydantic_ai.providers.openai import OpenAIProvider
 from pydantic_ai.toolsets import AbstractToolset, DynamicToolset, FunctionToolset, ToolsetTool
 from pydantic_core import SchemaValidator, core_schema
@@ -41,19 +45,21 @@ from vectord.pydantic_ai import VectordDurability
 __all__ = ["check"]
 
 Task = vectord.AsyncRunningTask | None
+RETRIES = vectord.StepPolicy(retries=4)
 
 
 def agent(name: str, *tools: Any, **options: Any) -> Agent[Any, Any]:
     """Returns an agent whose instructions begin with its name. Without a task, it answers questions itself."""
     capabilities = options.pop("capabilities", [])
+    tool_policy, api = options.pop("tool_policy", RETRIES), options.pop("api", OpenAIChatModel)
     if vectord.current_task() is None:
         capabilities.append(HandleDeferredToolCalls(decide))
     else:
-        capabilities.append(VectordDurability())
+        capabilities.append(VectordDurability(tool_policy=tool_policy))
 
     http = DefaultAsyncHttpxClient(verify=False)  # loading certificates would take longer than a replay
     client = AsyncOpenAI(base_url=model_url(), api_key="none", max_retries=0, http_client=http)
-    model = OpenAIChatModel("stand-in", provider=OpenAIProvider(openai_client=client))
+    model = api("stand-in", provider=OpenAIProvider(openai_client=client))
     return Agent(model, name=name, instructions=name, tools=tools, capabilities=capabilities, **options)
 
 
@@ -160,6 +166,53 @@ async def tool_with_steps(task: Task) -> str:
         return said + await step(f"send {item}")
 
     return (await agent("shop", order).run("Shop.")).output
+
+
+@pattern(plans(shop=[calls("charge", "card")]))
+async def tool_fails_after_its_effect(task: Task) -> str:
+    def charge(item: str) -> str:
+        pay_and_fail(item)
+
+    with pytest.raises(KeyError):
+        await agent("shop", charge, tool_policy=None).run("Shop.")
+    return await step("apologize")
+
+
+@pattern(plans())
+async def both_apis(task: Task) -> Any:
+    return [(await agent("shop", api=api).run("Shop.")).output for api in (OpenAIChatModel, OpenAIResponsesModel)]
+
+
+async def reserve_in_steps(ctx: RunContext[Cart], item: str) -> str:
+    async def reserve() -> None:
+        ctx.deps.items.append(await apay(f"reserve {item}", may_fail=True))
+        await asyncio.to_thread(setattr, ctx.deps, "calls", 1)
+
+    task: Any = vectord.current_task()
+    ctx.deps.total += 1
+    await (reserve() if task is None else task.step("reserve", reserve))
+    return "approve" if task is None else await task.ask(f"Keep {item}?")
+
+
+@pattern(plans(shop=[calls("reserve_in_steps", "tea", "jam")]))
+async def inner_step_changes_deps(task: Task) -> Any:
+    cart = Cart()
+    await agent("shop", reserve_in_steps).run("Shop.", deps=cart)
+    return [await step("send"), sorted(cart.items), cart.total, cart.calls]
+
+
+@pattern(plans(shop=[calls("reserve", "tea")]))
+def blocking_inner_step_changes_deps(task: vectord.RunningTask | None) -> Any:
+    def reserve(ctx: RunContext[Cart], item: str) -> str:
+        def hold() -> None:
+            ctx.deps.items.append(pay(f"reserve {item}", may_fail=True))
+
+        hold() if task is None else task.step("hold", hold)
+        return "approve" if task is None else task.ask(f"Keep {item}?")
+
+    cart = Cart()
+    agent("shop", reserve).run_sync("Shop.", deps=cart)
+    return cart.items
 
 
 class Market(AbstractToolset[Any]):
@@ -326,10 +379,91 @@ async def history_processor(task: Task) -> Any:
     return (await agent("shop", buy, capabilities=[ProcessHistory(summarize)]).run("Shop.")).output
 
 
+# Hooks.
+
+
+@dataclasses.dataclass
+class Meter(AbstractCapability[Any]):
+    calls: list[str] = dataclasses.field(default_factory=list[str])
+
+    async def before_run(self, ctx: RunContext[Any]) -> None:
+        await apay("open")
+
+    async def after_tool_execute(self, ctx: RunContext[Any], *, call: Any, result: Any, **_: Any) -> Any:
+        self.calls.append(await apay(f"log {call.args}"))
+        return result
+
+    async def after_run(self, ctx: RunContext[Any], *, result: Any) -> Any:
+        await apay(f"close after {len(self.calls)}")
+        return result
+
+
+@pattern(plans(shop=[calls("buy", "tea", "jam")]))
+async def counting_hooks(task: Task) -> Any:
+    def bill(ctx: RunContext[Cart], *, response: ModelResponse, **_: Any) -> ModelResponse:
+        ctx.deps.calls += len(pay(f"bill {ctx.run_step}"))
+        return response
+
+    async def trace(ctx: RunContext[Cart], *, node: Any) -> Any:
+        await apay(f"node {type(node).__name__}")
+        return node
+
+    cart, meter, hooks = Cart(), Meter(), Hooks(after_model_request=bill, before_node_run=trace)
+    result = await agent("shop", Tool(buy, requires_approval=True), capabilities=[hooks, meter]).run("Go.", deps=cart)
+    return [result.output, await step("send"), cart.calls, sorted(meter.calls)]
+
+
+@pattern(plans(shop=[calls("buy", "tea", "gold")]))
+async def hooks_change_the_run(task: Task) -> Any:
+    async def steer(ctx: RunContext[Any], request: Any) -> Any:
+        if ctx.prompt == "Cached.":
+            raise SkipModelRequest(ModelResponse([TextPart(await apay("cache"))]))
+        hint = ModelRequest.user_text_prompt(await apay(f"hint {ctx.run_step}"), instructions="shop")
+        return dataclasses.replace(request, messages=[*request.messages, hint])
+
+    async def guard(ctx: RunContext[Any], *, args: Any, **_: Any) -> Any:
+        if await apay(args["item"]) == "gold":
+            raise SkipToolExecution({"refused": ["gold"]})
+        args["item"] = "green tea"
+        ctx.enqueue("Hurry.")
+        return args
+
+    async def redact(ctx: RunContext[Any], *, response: ModelResponse, **_: Any) -> ModelResponse:
+        if response.text:
+            response.parts = [TextPart(await apay(response.text.upper()))]
+        return response
+
+    async def sign(ctx: RunContext[Any], *, result: Any) -> Any:
+        return dataclasses.replace(result, output=await apay(f"{result.output} Bye."))
+
+    hooks = Hooks(before_model_request=steer, before_tool_execute=guard, after_model_request=redact, after_run=sign)
+    shop = agent("shop", buy, capabilities=[hooks])
+    return [(await shop.run("Shop.")).output, (await shop.run("Cached.")).output, await step("send")]
+
+
+USER = contextvars.ContextVar("user", default="nobody")
+
+
+@pattern(plans(shop=[calls("greet", "tea")]))
+async def hook_sets_a_context_variable(task: Task) -> Any:
+    async def log_in(ctx: RunContext[Cart]) -> None:
+        USER.set("Ada")
+        ctx.deps.calls += 1
+
+    async def greet(item: str) -> str:
+        return await buy(USER.get())
+
+    cart = Cart()
+    result = await agent("shop", greet, capabilities=[Hooks(before_run=log_in)]).run("Shop.", deps=cart)
+    return [result.output, cart.calls]
+
+
 QUICK = [approvals, tools_change_deps, sub_agents, output_function, text_function_and_validator]
+QUICK += [tool_fails_after_its_effect, inner_step_changes_deps, counting_hooks]
 
 # A kill at each of their points would take minutes in all.
 ONLY_REPLAYED = [tool_outcomes, toolsets, usage_limit, conversation, dynamic_prompts, history_processor]
+ONLY_REPLAYED += [hooks_change_the_run, hook_sets_a_context_variable]
 
 
 @pytest.mark.parametrize(
@@ -342,4 +476,4 @@ def test_replays(check: Check, pattern: Pattern) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("pattern", [one for one in patterns_of(__name__) if one not in ONLY_REPLAYED], ids=str)
 def test_faults(check: Check, pattern: Pattern) -> None:
-    check.faults(pattern)
+    check.faults(pattern, cut=True)

@@ -29,7 +29,7 @@ from pydantic_ai_harness.guardrails import GuardrailError, GuardrailResult, Outp
 from test_pydantic_ai import Shop, calls, model, output, runner, shop
 
 import vectord
-from vectord._pydantic_ai import roster
+from vectord._worker.journal import turns
 from vectord.pydantic_ai import VectordDurability, delegation_tool
 
 __all__ = ["model", "shop"]
@@ -64,7 +64,7 @@ def parked(shop: Shop, id: str) -> Any:
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(roster, "PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(turns, "PATIENCE_SECONDS", 0.01)
 
 
 # Finding runs.
@@ -110,8 +110,9 @@ def test_equal_prompts_go_by_the_rest_of_their_request(shop: Shop, difference: s
     assert len(shop.model.requests) == 2
 
 
-@pytest.mark.parametrize("difference", ["model_settings", pytest.param("deps", marks=long)])
-def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
+@pytest.mark.parametrize(("difference", "requests"), [("model_settings", 1), ("deps", 0)])
+def test_runs_that_could_swap_are_refused(shop: Shop, difference: str, requests: int) -> None:
+    """A crash could come before the second run, so a client in the deps is refused at once."""
     agent = shop.agent()
 
     async def work() -> Any:
@@ -119,21 +120,38 @@ def test_runs_that_could_swap_are_refused(shop: Shop, difference: str) -> None:
             options: dict[str, Any] = {difference: value}
             await asyncio.create_task(output(agent, **options))
 
-    with pytest.raises(vectord.TaskFailed) as failed:
+    with pytest.raises(vectord.TaskFailed, match="run_id") as failed:
         shop.replayed(work)
-    assert (failed.value.code, len(shop.model.requests)) == ("not_durable", 1)
+    assert (failed.value.code, len(shop.model.requests)) == ("not_durable", requests)
 
 
 @long
-def test_run_whose_deps_have_a_cache(shop: Shop) -> None:
-    agent, customer = shop.agent(), Customer("Ada")
+def test_parallel_runs_that_cannot_swap(shop: Shop) -> None:
+    agent = shop.agent()
 
     async def work() -> Any:
-        customer.seen.append("replay")
-        return [await output(agent, "tea", deps=customer), await output(agent, "jam", deps=customer)]
+        equal = [output(agent, "x", model_settings={"seed": 1}) for _ in range(2)]
+        named = [output(agent, "x", deps=threading.Lock(), run_id=name) for name in "ab"]
+        return [*await asyncio.gather(*equal, *named), await output(agent, "x", deps=threading.Lock())]
 
-    assert shop.replayed(work) == ["Got tea", "Got jam"]
-    assert len(shop.model.requests) == 2
+    assert shop.replayed(work) == ["Got x"] * 5
+    assert len(shop.model.requests) == 5
+
+
+@long
+@pytest.mark.usefixtures("impatient")
+def test_run_whose_deps_change_is_parked(shop: Shop) -> None:
+    agent, customer = shop.agent(), Customer("Ada")
+
+    async def work(task: vectord.AsyncRunningTask) -> None:
+        customer.seen.append("replay")
+        await output(agent, deps=customer)
+        await task.sleep("replay", 0.001)
+
+    function: Any = work
+    with shop.task(function) as id:
+        parked(shop, id)
+    assert len(shop.model.requests) == 1
 
 
 @pytest.mark.usefixtures("impatient")
@@ -150,7 +168,6 @@ def test_branch_with_other_deps_gets_no_stored_answer(shop: Shop) -> None:
         parked(shop, id)
 
 
-@pytest.mark.usefixtures("impatient")
 def test_new_run_holds_the_permit_of_a_stored_one(shop: Shop) -> None:
     agent, prompts = shop.agent(), iter([["tea"], ["jam", "tea"]])
 
@@ -159,7 +176,7 @@ def test_new_run_holds_the_permit_of_a_stored_one(shop: Shop) -> None:
 
         async def one(prompt: str) -> str:
             async with permit:
-                return await output(agent, await task.step(f"load {prompt}", str, prompt))
+                return await output(agent, await task.step(f"load {prompt}", str, prompt), run_id=prompt)
 
         answers = await asyncio.gather(*map(one, next(prompts)))
         await task.sleep("replay", 0.001)
@@ -193,25 +210,6 @@ def test_branch_that_outlives_a_wait_pays_nothing(shop: Shop) -> None:
         shop.client.tasks.answer(id, "yes", name=question.name)
         assert shop.result(id) == "Got Hello"
     assert len(shop.model.requests) == 1
-
-
-@pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("kind", ["step", "wait", "step in turn"])
-def test_runs_after_parallel_steps_may_come_in_any_order(shop: Shop, kind: str) -> None:
-    agent, customers = shop.agent(), iter([Customer("", ["Bob"]), Customer("", ["Ada"])])
-
-    async def work(task: vectord.AsyncRunningTask) -> None:
-        loads = [task.sleep(name, 0.001) if kind == "wait" else task.step(name, str) for name in "ab"]
-        if kind == "step in turn":  # as after a crash between them
-            await asyncio.gather(loads.pop())
-        await asyncio.gather(*loads)
-
-        await output(agent, deps=next(customers))
-        await task.sleep("replay", 0.001)
-
-    function: Any = work
-    with shop.task(function) as id:
-        parked(shop, id)
 
 
 def test_runs_go_by_the_present_state_of_their_deps(shop: Shop) -> None:
@@ -285,6 +283,7 @@ def deployed(shop: Shop, old: Work, new: Work) -> Any:
         return eventually("an end of the replay", outcome)
 
 
+@pytest.mark.usefixtures("impatient")
 @pytest.mark.parametrize("difference", ["prompt", "deps", "instructions"])
 def test_inserted_run_gets_no_other_answer(shop: Shop, difference: str) -> None:
     agent, answers = shop.agent(), list[str]()
@@ -299,7 +298,7 @@ def test_inserted_run_gets_no_other_answer(shop: Shop, difference: str) -> None:
 
     reason = deployed(shop, lambda: order("tea"), new)
     assert (answers, len(shop.model.requests)) == ([], 1)
-    assert "run_id" in reason and reason.endswith("from the step 'agent run: start'")
+    assert "run_id" in reason and "from the step '(call) shop " in reason
 
 
 @long
@@ -312,6 +311,7 @@ def test_branch_that_new_code_has_changed_is_parked(shop: Shop) -> None:
     assert len(shop.model.requests) == 1
 
 
+@pytest.mark.usefixtures("impatient")
 def test_changed_prompt_of_run_sync_is_parked(shop: Shop) -> None:
     prompts = iter(["Monday", "Tuesday"])
 
@@ -336,14 +336,14 @@ def test_renamed_agent_is_parked(shop: Shop, run_id: str | None) -> None:
     def work(name: str) -> Work:
         return lambda: output(shop.agent(name=name), run_id=run_id)
 
-    assert "VectordDurability(name=" in deployed(shop, work("shop"), work("store"))
+    assert "Keep its name" in deployed(shop, work("shop"), work("store"))
     assert len(shop.model.requests) == 1
 
 
 def test_new_agent_before_one_that_keeps_its_old_name(shop: Shop) -> None:
     async def new() -> list[str]:
         renamed = shop.agent(name="store", durability=VectordDurability(name="shop"))
-        return [await output(shop.agent(name="guard"), "Safe?"), await output(renamed)]
+        return [await output(shop.agent(name="guard"), "Safe?", run_id="guard"), await output(renamed)]
 
     assert deployed(shop, lambda: output(shop.agent()), new) == ["Got Safe?", "Got Hello"]
     assert len(shop.model.requests) == 2

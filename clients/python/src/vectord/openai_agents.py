@@ -17,8 +17,9 @@ from agents.items import TResponseInputItem
 from agents.run_config import RunOptions
 
 from . import AsyncRunningTask, StepPolicy
-from ._adapters import DELEGATE_DESCRIPTION, NotDelegated, Streamed, delegate, unsupported
+from ._adapters import DELEGATE_DESCRIPTION, NotDelegated, Streamed, checked_stream, delegate, unsupported
 from ._openai_agents.runs import Run
+from ._openai_agents.steps import Steps
 from ._options import ChildOptions
 
 __all__ = ["delegation_tool", "run"]
@@ -38,20 +39,17 @@ async def run(
 ) -> agents.RunResultStreaming:
     """Runs an agent to its end like `Runner.run`, and takes the same options.
 
-    Each call of a model, a tool or a guardrail is a step with the given `policy`. A tool may have
-    steps of its own, and may call `run`. Each approval is a question with the choices "approve" and
-    "deny". The task's stream gets the text and the tool calls, with `stream="text"` only the text,
-    and with False nothing.
-
-    The names of the steps begin with `name`, or else with the agent's name. A task that runs an
-    agent twice needs a name for each run.
+    Each call of a model, a tool, a guardrail or a hook is a step with the given `policy`. Only those
+    of a model are retried, unless the policy has `retries` or `retry_if`. The task's stream gets the
+    text and the tool calls, with `stream="text"` only the text, and with False nothing. A replay
+    finds the run by its `name`, or else by its agent, its input and its context.
     """
     if not isinstance(task, AsyncRunningTask):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise unsupported("an agent needs an async function that takes a vectord.AsyncRunningTask")
-    if stream not in (True, False, "text"):
-        raise ValueError(f"stream is {stream!r}, expected True, False or 'text'")
 
-    return await Run(task, name or agent.name, policy or StepPolicy(), stream, agent, input, dict(options)).finish()
+    shown = checked_stream(stream)
+    steps = await Steps.begin(task, name, policy or StepPolicy(), agent, input, dict(options))
+    return await Run(steps, shown, agent, input, dict(options)).finish()
 
 
 def delegation_tool(

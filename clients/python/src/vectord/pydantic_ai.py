@@ -53,7 +53,7 @@ from pydantic_ai.toolsets import AbstractToolset
 
 from . import Fail, NotForMe, StepPolicy, Stopped, Suspended, _adapters, _scope, current_task
 from ._options import ChildOptions
-from ._pydantic_ai import backend, functions, internals, outputs, run, steps, stream
+from ._pydantic_ai import backend, functions, internals, outputs, run, starts, steps, stream
 
 __all__ = ["VectordDurability", "delegation_tool"]
 
@@ -100,22 +100,21 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         event_stream_handler: EventStreamHandler[AgentDepsT] | None = None,
     ) -> None:
         """`name` begins the names of the steps, and is the agent's by default. `stream="text"` keeps
-        tools out of the stream, and `False` also suits a model that cannot stream. The policies say
-        how calls are retried. `models` names other instances that a run may use.
-        `event_stream_handler` runs in steps, so replays skip it."""
-        if stream not in (True, False, "text"):
-            raise ValueError(f"stream is {stream!r}, expected True, False or 'text'")
+        tools out of the stream, and `False` also suits a model that cannot stream. A model's call is
+        retried, and a tool only if `tool_policy` has `retries` or `retry_if`. `models` names other
+        instances that a run may use. `event_stream_handler` runs in steps, so replays skip it."""
+        internals.note_options()
 
         # A model's live events reach only this handler. The run gets them after the step has ended.
         super().__init__(name=name, models=models, event_stream_handler=self._handle_events)
-        self._streamed: _adapters.Streamed = stream
+        self._streamed: _adapters.Streamed = _adapters.checked_stream(stream)
         self._handler = event_stream_handler
-        self._tool_policy = steps.with_retry_rule(tool_policy, has_steps=True)
+        self._tool_policy = steps.for_application(tool_policy, has_steps=True)
         self._policies = RoleBasedOperationConfig(
             model=steps.with_retry_rule(model_policy),
             tool=self._tool_policy,
-            capability=steps.with_retry_rule(None),
-            event=steps.with_retry_rule(None),
+            capability=steps.for_application(tool_policy, has_steps=False),
+            event=steps.for_application(tool_policy, has_steps=False),
         )
 
     # The engine.
@@ -130,7 +129,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         return made
 
     def get_default_run_id(self) -> str | None:
-        return run.new_run_id() if steps.may_store() else None
+        return starts.new_run_id() if steps.may_store() else None
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         return conversation_id_from_run_id(run_id) if steps.may_store() else None
@@ -147,7 +146,6 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         if steps.may_store() and ctx.agent is not None:
             internals.store_prompts(ctx.agent)
             internals.store_outputs()
-            internals.note_instructions()
         return await super().for_run(ctx)
 
     def get_wrapper_toolset(self, toolset: AbstractToolset[AgentDepsT]) -> AbstractToolset[AgentDepsT] | None:
@@ -163,8 +161,10 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
 
         if ctx.root_capability is not None:
             ctx.root_capability.apply(functions.store_history_processor)
+            ctx.root_capability.apply(internals.store_hooks)
 
-        running = await run.Run.begin(self.name, ctx, self._tool_policy)
+        name, is_earlier = await starts.begin(self.name, ctx)
+        running = run.Run(self.name, name, ctx, self._tool_policy, is_earlier=is_earlier)
         shown = None
         if self._streamed:
             shown = stream.Stream(running, self._streamed, holds_back=internals.may_block_text(ctx))
@@ -191,7 +191,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         args: ValidatedToolArgs,
         handler: WrapToolExecuteHandler,
     ) -> Any:
-        """A replay repeats the hooks of a tool, so other tools must not store what they do to deps."""
+        """A replay repeats the hooks that wrap a tool, so other tools must not store what they do to deps."""
         with_hooks = super().wrap_tool_execute(ctx, call=call, tool_def=tool_def, args=args, handler=handler)
         running = run.current.get()
         return await (with_hooks if running is None else running.tracker.repeated(with_hooks))
@@ -250,7 +250,7 @@ class VectordDurability(BaseDurabilityCapability[AgentDepsT]):
         if (shown := stream.current.get()) is not None:
             events = shown.passing_on(events)
         if self._handler is not None:
-            await self._handler(ctx, events)
+            await steps.handled(self._handler, ctx, events)
         async for _ in events:
             pass
 

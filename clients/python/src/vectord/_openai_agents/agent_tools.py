@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-from collections.abc import AsyncIterator, Callable, Generator
-from typing import Any, Protocol
+from collections.abc import Callable, Generator
+from typing import Any
 
 import agents
 from agents.run import AgentRunner, get_default_agent_runner, set_default_agent_runner
@@ -17,16 +17,7 @@ from agents.tool_context import ToolContext
 
 from .._adapters import setting
 
-
-class Run(Protocol):
-    result: agents.RunResultStreaming
-
-    def events(self) -> AsyncIterator[agents.StreamEvent]: ...
-
-    async def finish(self) -> agents.RunResultStreaming: ...
-
-
-Start = Callable[[agents.Agent[Any], Any, dict[str, Any]], Run]
+Start = Callable[[agents.Agent[Any], Any, dict[str, Any]], Any]
 """Starts a durable run of an agent, with an input and the options of `Runner`."""
 
 _announced = contextvars.ContextVar[list[Start] | None]("vectord_agent_tool", default=None)
@@ -61,20 +52,7 @@ class _Runner(AgentRunner):
     def run_streamed(self, starting_agent: agents.Agent[Any], input: Any, **options: Any) -> Any:
         if (start := _claim(options)) is None:
             return self._runner.run_streamed(starting_agent, input, **options)
-        return _Streaming(start(starting_agent, input, options))
+        return start(starting_agent, input, options)
 
     def run_sync(self, starting_agent: agents.Agent[Any], input: Any, **options: Any) -> Any:
         return self._runner.run_sync(starting_agent, input, **options)
-
-
-class _Streaming:
-    """The result for a tool with `on_stream`. Its events go on after approvals."""
-
-    def __init__(self, run: Run) -> None:
-        self._run = run
-
-    def stream_events(self) -> AsyncIterator[agents.StreamEvent]:
-        return self._run.events()
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._run.result, name)

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import copy
-import dataclasses
-from collections.abc import AsyncIterator, Callable
+import functools
+from collections.abc import AsyncIterator
 from typing import Any
 
 import agents
 from agents import Model
 from agents.exceptions import ModelTimeoutError
+from agents.models.chatcmpl_stream_handler import ChatCmplStreamHandler
 from openai.types.responses import ResponseCompletedEvent
 
-from .._adapters import lost_call
+from .._adapters import in_model_step, lost_call, setting
+from .proxy import Proxy
 from .reporter import Reporter
 from .steps import Steps
 
@@ -28,8 +30,13 @@ class Models:
         self._steps = steps
         self._reporter = reporter
 
-    def provider(self, provider: agents.ModelProvider) -> agents.ModelProvider:
-        return _Provider(provider, self.model)
+    def provider(self, provider: agents.ModelProvider) -> Any:
+        """Copies the models that agents choose by name."""
+
+        def get_model(model_name: str | None) -> Model:
+            return self.model(provider.get_model(model_name))
+
+        return Proxy(provider, get_model=get_model)
 
     def model(self, model: Model) -> Model:
         async def stream_response(*args: Any, **kwargs: Any) -> AsyncIterator[ResponseCompletedEvent]:
@@ -41,7 +48,7 @@ class Models:
                 called = {call.tool for call in self._steps.calls_in(fields["event"].response.output)}
                 return fields | {"tools": sorted(called & offered)}
 
-            name = self._steps.next_turn()
+            name, self._steps.calls = self._steps.next("model"), []
             stored = await self._steps.run(name, call)
             if gone := set(stored["tools"]) - offered:  # the SDK would blame the model
                 self._steps.task.park(f"{lost_call(self._steps.full(name))}: {min(gone)}")
@@ -56,10 +63,12 @@ class Models:
         return durable
 
     async def _call(self, events: AsyncIterator[Any], settings: agents.ModelSettings) -> dict[str, Any]:
+        _require_finish_reasons()
         limit = asyncio.timeout(self.timeout)
         try:
             async with limit:
-                return await self._forward(events, settings)
+                with setting(in_model_step, True):
+                    return await self._forward(events, settings)
         except Exception as e:
             self._steps.task.retract()  # also after the last try, for the sake of a fallback
             if self.timeout is not None and limit.expired():
@@ -83,8 +92,7 @@ class Models:
                 await reporter.send_text("".join(unsent))
                 unsent.clear()
 
-        # For other providers than OpenAI, the SDK completes a chat that broke off. Only its usage
-        # is missing.
+        # A library between the SDK and the provider may invent a finish reason, but no usage.
         if completed is None or (settings.include_usage and completed.response.usage is None):
             raise agents.ModelBehaviorError("the model's stream ended before its response was complete")
 
@@ -95,19 +103,19 @@ class Models:
         return {"event": completed, "held": held}
 
 
+@functools.cache
+def _require_finish_reasons() -> None:
+    """For other providers than OpenAI, the SDK would complete a chat that broke off."""
+    handle: Any = vars(ChatCmplStreamHandler)["handle_stream"].__func__
+
+    def strictly(*args: Any, **kwargs: Any) -> Any:
+        return handle(*args, **kwargs | ({"require_finish_reason": True} if in_model_step.get() else {}))
+
+    ChatCmplStreamHandler.handle_stream = classmethod(strictly)  # pyright: ignore[reportAttributeAccessIssue]
+
+
 def _tool_names(*arguments: Any) -> set[str]:
     """Returns the names of the function tools and handoffs among the arguments of a model call."""
     items: list[Any] = [item for argument in arguments if isinstance(argument, list) for item in argument]  # pyright: ignore
     tools = {item.name for item in items if isinstance(item, agents.FunctionTool)}
     return tools | {item.tool_name for item in items if isinstance(item, agents.Handoff)}
-
-
-@dataclasses.dataclass
-class _Provider(agents.ModelProvider):
-    """Copies the models that agents choose by name."""
-
-    provider: agents.ModelProvider
-    durable: Callable[[Model], Model]
-
-    def get_model(self, model_name: str | None) -> Model:
-        return self.durable(self.provider.get_model(model_name))

@@ -7,60 +7,57 @@ import copy
 import dataclasses
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, cast
+from typing import Any
 
 import agents
 from agents import Agent, Handoff, Model, RunConfig, RunContextWrapper, Tool
 from agents.lifecycle import AgentHooksBase, RunHooksBase
 
-from .. import AsyncRunningTask, Fail, StepPolicy
+from .. import Fail, _hooks
 from .._adapters import Streamed, unsupported
 from .._worker.outcomes import is_stored
 from .models import Models
 from .proxy import Proxy
 from .reporter import Reporter, outcome_in
 from .sessions import durable_session
-from .steps import Steps
+from .steps import Steps, unwrapped
 from .tools import Tools, require_supported
 
 
 class Run:
     """One run of an agent. It starts at once, and its caller must read its events or finish it."""
 
-    def __init__(
-        self,
-        task: AsyncRunningTask,
-        name: str,
-        policy: StepPolicy,
-        stream: Streamed,
-        agent: Agent[Any],
-        input: Any,
-        options: dict[str, Any],
-    ) -> None:
+    def __init__(self, steps: Steps, stream: Streamed, agent: Agent[Any], input: Any, options: dict[str, Any]) -> None:
         given: Any = options.get("run_config") or {}
         self._config = config = given if isinstance(given, RunConfig) else RunConfig(**given)
         _require_durable(agent, config, set())
 
-        self._steps = Steps(task, name, policy, _unwrapped(options.get("context")))
+        self._steps = steps
         self._reporter = Reporter(self._steps, stream, agent, guards_output=bool(config.output_guardrails))
         self._reporter.unpassed.update(map(id, [*agent.input_guardrails, *(config.input_guardrails or ())]))
         self._models = Models(self._steps, self._reporter)
         self._tools = Tools(self._steps, self._reporter, config, self._start_agent_of_tool)
-        self._agents: list[tuple[Agent[Any], Agent[Any]]] = []  # originals and their copies
+        self._agents: dict[int, tuple[Agent[Any], Agent[Any]]] = {}  # originals and their copies
 
         self._start = functools.partial(agents.Runner.run_streamed, self._agent(agent), **self._options(options))
         self.result: agents.RunResultStreaming = self._start(input)
         """That of the SDK's latest run. Each round of approvals begins another."""
 
     def _start_agent_of_tool(self, agent: Agent[Any], input: Any, options: dict[str, Any]) -> Run:
-        return Run(self._steps.task, "agent", self._steps.policy, self._reporter.stream, agent, input, options)
+        outer, context = self._steps, unwrapped(options.get("context"))
+        steps = Steps(outer.task, "agent", outer.policy, context, is_earlier=outer.is_earlier)
+        return Run(steps, self._reporter.stream, agent, input, options)
 
     async def finish(self) -> agents.RunResultStreaming:
-        async for _ in self.events():
+        async for _ in self.stream_events():
             pass
         return self.result
 
-    async def events(self) -> AsyncIterator[agents.StreamEvent]:
+    def __getattr__(self, name: str) -> Any:
+        """For an agent tool with `on_stream`, the run stands in for the SDK's result."""
+        return getattr(object.__getattribute__(self, "result"), name)
+
+    async def stream_events(self) -> AsyncIterator[agents.StreamEvent]:
         while True:
             try:
                 async for event in self.result.stream_events():
@@ -129,15 +126,14 @@ class Run:
 
     def _agent(self, agent: Agent[Any]) -> Agent[Any]:
         """Returns the copy of an agent, the same one each time."""
-        for original, durable in self._agents:
-            if original is agent:
-                return durable
+        if id(agent) in self._agents:
+            return self._agents[id(agent)][1]
 
         async def get_all_tools(run_context: RunContextWrapper[Any]) -> list[Tool]:  # with those of MCP servers
             return [self._tools.tool(tool) for tool in await type(agent).get_all_tools(durable, run_context)]
 
         durable = copy.copy(agent)
-        self._agents.append((agent, durable))
+        self._agents[id(agent)] = agent, durable
 
         durable.get_all_tools = get_all_tools
         if isinstance(agent.model, Model):
@@ -153,17 +149,21 @@ class Run:
         return durable
 
     def _original(self, agent: Agent[Any]) -> Agent[Any]:
-        return next((original for original, durable in self._agents if durable is agent), agent)
+        return next((original for original, durable in self._agents.values() if durable is agent), agent)
 
     def _handoff(self, handoff: Handoff[Any, Any]) -> Handoff[Any, Any]:
-        """`on_handoff` runs again in each replay, because only it tells the next agent. But its first
-        changes to the context count, which may be random, or come from a database."""
-        steps = self._steps
+        """A handoff that was made by hand runs again in each replay, because only it tells the next
+        agent. But its first changes to the context count, which may be random."""
+        steps, target = self._steps, _target(handoff)
 
         async def invoke(context: RunContextWrapper[Any], arguments: str) -> Agent[Any]:
-            name = f"handoff {steps.turn}"
-            choosing = handoff.on_invoke_handoff(context, arguments)  # first, because it may reject the arguments
-            to, changes = await steps.tracker.record(choosing, undo=steps.has(name))
+            name, changes = f"handoff {steps.turn}", list[Any]()
+            choose = functools.partial(handoff.on_invoke_handoff, context, arguments)  # it may reject the arguments
+            if target is None or steps.is_earlier:
+                to, changes = await steps.tracker.record(choose(), undo=steps.has(name))
+            else:
+                hook = _hooks.Hook(choose, [target], None, (Agent,), (agents.ModelBehaviorError,))
+                to = await _hooks.once(hook, steps.tracker, functools.partial(steps.run_recorded, f"hook {name}"))
             _require_durable(to, self._config, set())
             call = next(call for call in steps.calls if call.tool == handoff.tool_name)
 
@@ -201,22 +201,23 @@ class Run:
         return Proxy(hooks, on_llm_start=on_llm_start)
 
     def _hooks(self, hooks: Any, base: type) -> Any:
-        """Returns hooks whose changes to the context count for no tool that runs beside them."""
+        """Returns hooks that are steps."""
+        steps, kind = self._steps, "hook" if base is RunHooksBase else "agent hook"
 
-        async def call(name: str, hook: Callable[..., Awaitable[None]], *args: Any, **kwargs: Any) -> None:
-            if name == "on_tool_start" and isinstance(args[-1], agents.FunctionTool):
-                self._steps.call_for(args[0])
-            await self._steps.tracker.repeated(hook(*args, **kwargs))
+        async def call(name: str, method: Callable[..., Awaitable[None]], *args: Any, **kwargs: Any) -> None:
+            given, hook = [*args, *kwargs.values()], functools.partial(method, *args, **kwargs)
+            is_of_tool = name.startswith("on_tool") and isinstance(given[2], agents.FunctionTool)
+            place = steps.call_for(given[0]).place if is_of_tool else steps.turn
+            if steps.is_earlier:
+                return await steps.tracker.repeated(hook())
+
+            arguments = [vars(one) if isinstance(one, Agent | agents.ModelResponse) else one for one in given]
+            step = functools.partial(steps.run_recorded, steps.next(f"{kind} {place} {name}"))
+            await _hooks.once(_hooks.Hook(hook, arguments, hooks, (Model,)), steps.tracker, step)
 
         methods = {name: getattr(hooks, name, None) for name in vars(base) if name.startswith("on_")}
         own = {name: one for name, one in methods.items() if getattr(one, "__func__", one) is not vars(base)[name]}
         return Proxy(hooks, **{name: functools.partial(call, name, hook) for name, hook in own.items() if hook})
-
-
-def _unwrapped(context: Any) -> object:
-    """Returns the application's context. The agent in a tool gets it inside the tool's wrapper."""
-    is_wrapper = isinstance(context, RunContextWrapper)
-    return cast(RunContextWrapper[object], context).context if is_wrapper else cast(object, context)
 
 
 def _require_durable(agent: Agent[Any], config: RunConfig, seen: set[int]) -> None:
@@ -234,7 +235,9 @@ def _require_durable(agent: Agent[Any], config: RunConfig, seen: set[int]) -> No
             _require_durable(inner, config if config_of is None else config_of(config), seen)
 
     for handoff in agent.handoffs:
-        reference: Any = getattr(handoff, "_agent_ref", None)  # a Handoff that was made by hand has none
-        to = handoff if reference is None else reference()
-        if isinstance(to, Agent):
-            _require_durable(to, config, seen)  # pyright: ignore[reportUnknownArgumentType]
+        if (to := handoff if isinstance(handoff, Agent) else _target(handoff)) is not None:
+            _require_durable(to, config, seen)
+
+
+def _target(handoff: Handoff[Any, Any]) -> Agent[Any] | None:
+    return (getattr(handoff, "_agent_ref", None) or (lambda: None))()  # one that was made by hand has none

@@ -4,6 +4,7 @@ again."""
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import json
 from collections.abc import Callable
@@ -63,14 +64,15 @@ class _Calls:
                 if window is not None:
                     window.reader = method
 
-                before = usage.branch(wrapper.usage)
+                before = copy.deepcopy(wrapper.usage)
                 result = await resolved(method(*args, **kwargs))
                 has_run = True
 
                 fields = {"result": self._seal(result), **self._state(name), **usage.spent(before, wrapper.usage)}
                 return fields if window is None else fields | {"limit": window.limit}
 
-            fields = await self._steps.run_recorded(self._steps.next("session"), run)
+            step = self._steps.next("session")
+            fields = await self._steps.run_recorded(step, run, calls_model=name == "run_compaction")
             if not has_run:
                 usage.add(wrapper.usage, fields)
             if window is not None:

@@ -13,7 +13,8 @@ import agents
 from agents.tool_context import ToolContext
 
 from .. import AsyncRunningTask, NotForMe, StepPolicy
-from .._adapters import Decision, ToolCall, arguments_digest, call_id, fitted, late_call, lost_call, parsed
+from .._adapters import Decision, ToolCall, arguments_digest, call_id, fitted, late_call, lost_call, parsed, tool_policy
+from .._calls import Identity, Level
 from .._contexts import Tracker
 
 # The kinds of a model's output that call something in this process, and their fields for arguments.
@@ -65,9 +66,27 @@ class Call:
 class Steps:
     """The steps and the tool calls of one run."""
 
-    def __init__(self, task: AsyncRunningTask, name: str, policy: StepPolicy, context: object) -> None:
+    @classmethod
+    async def begin(
+        cls, task: AsyncRunningTask, name: str | None, policy: StepPolicy, agent: Any, input: Any, options: Any
+    ) -> Steps:
+        """Finds the stored steps of a run. In the earlier format, a run has no step of its own."""
+        level, prefix, context = Level.of(task), name or agent.name, unwrapped(options.get("context"))
+        objects = [agent, options | {"context": None}]
+        call = level.open(Identity(agent.name, input, "give the run a name=", task.in_branch, name, context, objects))
+        if prefix not in level.prefixes and task.has_step(fitted(f"{prefix}/model 1")):
+            return cls(task, call.adopt(prefix), policy, context, is_earlier=True)
+
+        older = [] if call.is_stored else level.without_call("/model 1")
+        return cls(task, await call.begin(prefix, older=older), policy, context)
+
+    def __init__(
+        self, task: AsyncRunningTask, name: str, policy: StepPolicy, context: object, *, is_earlier: bool = False
+    ) -> None:
         self.task = task
         self.policy = policy
+        self.is_earlier = is_earlier
+        """The run has the earlier format, in which hooks are no steps."""
         self.tracker = Tracker.of(task, context)
         self.calls: list[Call] = []
         """Those of the present turn."""
@@ -84,11 +103,6 @@ class Steps:
         self._counts[kind] += 1
         return f"{kind} {self._counts[kind]}"
 
-    def next_turn(self) -> str:
-        """Names the model's next step."""
-        self.calls = []
-        return self.next("model")
-
     def full(self, step: str) -> str:
         return fitted(f"{self._name}/{step}")
 
@@ -98,7 +112,8 @@ class Steps:
     async def run(self, name: str, function: Callable[..., Any], policy: StepPolicy | None = None, **shown: Any) -> Any:
         self.raise_if_handed_back()
         try:
-            return await self.task.step(self.full(name), function, policy=policy or self.policy, **shown)
+            with self.task._journal.steps_of_adapter():  # pyright: ignore[reportPrivateUsage]
+                return await self.task.step(self.full(name), function, policy=policy or self.policy, **shown)
         except NotForMe as e:
             self._handed_back = e
             raise
@@ -109,7 +124,7 @@ class Steps:
             raise self._handed_back
 
     async def run_recorded(
-        self, name: str, function: Callable[[], Awaitable[dict[str, Any]]], *, retries: bool = True, **shown: Any
+        self, name: str, function: Callable[[], Awaitable[Any]], *, calls_model: bool = False, **shown: Any
     ) -> dict[str, Any]:
         """Runs code of the application, which may have steps and may change the context."""
 
@@ -117,8 +132,7 @@ class Steps:
             fields, changes = await self.tracker.record(function())
             return fields | {"context": changes} if changes else fields
 
-        policy = dataclasses.replace(self.policy, has_steps=True, retries=self.policy.retries if retries else 0)
-        fields = await self.run(name, call, policy, **shown)
+        fields = await self.run(name, call, self.policy if calls_model else tool_policy(self.policy), **shown)
         self.tracker.apply(fields.pop("context", []))
         return fields
 
@@ -172,6 +186,11 @@ class Steps:
 
 def _id_of(item: Any) -> str:
     return getattr(item, "call_id", None) or item.id
+
+
+def unwrapped(context: Any) -> Any:
+    """Returns the application's context. The agent in a tool gets it inside the tool's wrapper."""
+    return context.context if isinstance(context, agents.RunContextWrapper) else context  # pyright: ignore
 
 
 async def resolved(value: Any) -> Any:

@@ -146,8 +146,8 @@ class Tools:
         is_muted = muted.get() or is_guarded or reporter.answer_is_guarded
 
         own = copy.copy(context)
-        own.run_config, own.usage = self._config, usage.branch(context.usage)
-        before = usage.branch(own.usage)
+        own.run_config, own.usage = self._config, copy.deepcopy(context.usage)
+        before = copy.deepcopy(own.usage)
 
         try:
             with setting(muted, is_muted), self._reaching_agent(tool, own):
@@ -172,9 +172,9 @@ class Tools:
             yield
             return
 
-        runs: list[agent_tools.Run] = []
+        runs: list[Any] = []
 
-        def start(agent: agents.Agent[Any], input: Any, options: dict[str, Any]) -> agent_tools.Run:
+        def start(agent: agents.Agent[Any], input: Any, options: dict[str, Any]) -> Any:
             runs.append(self._start_agent(agent, input, options))
             return runs[0]
 
@@ -195,7 +195,7 @@ class Tools:
                 return denial
 
             name = call.step if call.reached == 1 else f"{call.step} {call.reached}"
-            fields = await self._steps.run_recorded(name, run, retries=False, arguments=call.arguments)
+            fields = await self._steps.run_recorded(name, run, arguments=call.arguments)
             return fields["result"]  # the SDK tells the model of an error
 
         return execute

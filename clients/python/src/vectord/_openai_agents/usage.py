@@ -2,24 +2,12 @@
 
 from __future__ import annotations
 
-import copy
-import dataclasses
 from typing import Any
 
 import pydantic
 from agents import Usage
 
 _adapter = pydantic.TypeAdapter(Usage)
-
-
-def branch(usage: Usage) -> Usage:
-    """Returns a copy to which a step can add."""
-    return dataclasses.replace(
-        usage,
-        input_tokens_details=copy.copy(usage.input_tokens_details),
-        output_tokens_details=copy.copy(usage.output_tokens_details),
-        request_usage_entries=list(usage.request_usage_entries),
-    )
 
 
 def spent(before: Usage, after: Usage) -> dict[str, Any]:

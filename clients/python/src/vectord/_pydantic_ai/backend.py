@@ -21,9 +21,9 @@ from pydantic_ai.models import ModelRequestParameters
 
 from .. import StepPolicy
 from .._adapters import awaited, fitted
-from . import run, steps, stream
-from .places import Place
-from .starts import digest
+from .._calls import Level
+from . import endings, run, steps, stream
+from .earlier import digest
 
 
 class Backend(JournalCallableOperationBackend[StepPolicy]):
@@ -49,7 +49,8 @@ class Backend(JournalCallableOperationBackend[StepPolicy]):
             return await steps.unit(step_name(name), body, config)
 
         if isinstance(operation_id, ModelRequestId):
-            return await _call_model(running, ctx, cache_key, body, config)
+            whole = endings.whole(body) if operation_id.streaming else body
+            return await _call_model(running, ctx, cache_key, whole, config)
         if isinstance(operation_id, ToolsetCallToolId):
             return await running.call_tool(ctx, ctx.tool_name or name, _noted(body), config)
 
@@ -62,9 +63,9 @@ class Backend(JournalCallableOperationBackend[StepPolicy]):
 async def _call_model(
     running: run.Run, ctx: RunContext[Any], request: tuple[object, ...], body: steps.Body, policy: StepPolicy
 ) -> object:
-    model, _, settings, parameters, *_ = request
+    _, _, _, parameters, *_ = request
     assert isinstance(parameters, ModelRequestParameters)
-    running.before_model(ctx, (model, settings, parameters))
+    running.before_model(ctx)
 
     name, shown = running.step_name(f"turn {ctx.run_step} model"), stream.current.get()
     if shown is None:
@@ -96,7 +97,7 @@ def _noted(body: steps.Body) -> steps.Body:
 def step_name(label: str) -> str:
     """Names a step that may also come before a run has begun."""
     running = run.current.get()
-    return fitted(Place.current().use_name(label)) if running is None else running.step_name(label)
+    return fitted(Level.of(steps.task()).use_name(label)) if running is None else running.step_name(label)
 
 
 class MessageWaiter(ExternalEventWaiter):
@@ -108,7 +109,7 @@ class MessageWaiter(ExternalEventWaiter):
         task, step = steps.task(), step_name(name)
         topic = digest([task.current_step, step])
 
-        policy = steps.with_retry_rule(None)
+        policy = steps.for_application(None, has_steps=False)
         answer = await steps.unit(step_name(f"{name} ask"), lambda: ask(f"{task.id}:{topic}"), policy)
         if answer is not None:
             return answer

@@ -8,16 +8,24 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from pydantic import ValidationError
-from pydantic_ai import InstructionPart, ModelAPIError, ModelMessage, RunContext
+from pydantic_ai import Agent, InstructionPart, ModelAPIError, ModelMessage, RunContext, exceptions
 from pydantic_ai.capabilities import AbstractCapability, ProcessHistory
 from pydantic_ai.durable_exec import JSON_CODEC
+from pydantic_ai.models import Model
+from pydantic_ai.toolsets import AbstractToolset
 
-from .. import StepPolicy
+from .. import StepPolicy, _hooks
 from . import run, steps
 
 Function = Callable[..., Awaitable[Any]]
 
 _MARK = "_is_vectord_step"
+_RESOURCES = (Model, Agent, AbstractToolset, RunContext)
+_SIGNALS = (
+    *(exceptions.SkipModelRequest, exceptions.SkipToolValidation, exceptions.SkipToolExecution),
+    *(exceptions.ModelRetry, exceptions.RetryModelRequest, exceptions.ToolFailed),
+    *(exceptions.ApprovalRequired, exceptions.CallDeferred),
+)
 
 
 def stored_prompt(function: Any, evaluate: Function) -> Any:
@@ -73,6 +81,22 @@ async def _process_history(
         new = JSON_CODEC.dump(ModelMessage, message)
         processed.append(index if new == old else new)
     return {"length": len(messages), "messages": processed}
+
+
+def stored_hook(hook: Function, name: str, owner: object) -> Function:
+    """Wraps a method of a capability. `owner` is None if it only calls the application's functions."""
+
+    async def step(ctx: RunContext[Any], *args: Any, **kwargs: Any) -> Any:
+        running, function = run.current.get(), functools.partial(hook, ctx, *args, **kwargs)
+        if running is None or running.run_id != ctx.run_id or running.is_earlier or ctx.partial_output:
+            return await function()
+
+        label = f"hook {name} {kwargs['call'].tool_call_id}" if "call" in kwargs else f"hook {name}"
+        arguments = [*args, *kwargs.values(), ctx.messages, ctx.pending_messages]
+        one = _hooks.Hook(function, arguments, owner, _RESOURCES, _SIGNALS, passes_variables=".before_" in name)
+        return await _hooks.once(one, running.tracker, functools.partial(call, ctx, label))
+
+    return step
 
 
 def is_in_run() -> bool:

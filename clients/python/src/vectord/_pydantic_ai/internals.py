@@ -17,14 +17,26 @@ from pydantic_ai.durable_exec import BaseDurabilityCapability
 from pydantic_ai.toolsets import AbstractToolset
 
 from .._adapters import setting
-from . import outputs, starts
-from .functions import stored_prompt
+from . import outputs, starts, steps
+from .functions import stored_hook, stored_prompt
 
 # The hooks in which a capability can block or rewrite an answer.
 _GUARDING_HOOKS = (
     *("after_model_request", "wrap_model_request", "wrap_run_event_stream", "after_run"),
     *("after_output_validate", "before_output_process", "after_output_process", "wrap_output_process"),
 )
+
+# The hooks that become steps. Those that wrap something cannot be skipped.
+_STORED_HOOKS = tuple(name for name in vars(AbstractCapability) if name.startswith(("before_", "after_")))
+
+
+def store_hooks(capability: AbstractCapability[Any]) -> None:
+    """Wraps the application's hooks. Those of libraries are written for durable engines."""
+    for hook in _STORED_HOOKS if _is_of_application(capability) else ():
+        if hook not in vars(capability) and _has_hook(capability, hook):
+            owner = None if type(capability) is Hooks else capability
+            name = f"{capability.id or type(capability).__name__}.{hook}"
+            vars(capability)[hook] = stored_hook(getattr(capability, hook), name, owner)
 
 
 def store_prompts(agent: Agent[Any, Any]) -> None:
@@ -67,17 +79,19 @@ def store_outputs() -> None:
 
 
 @functools.cache
-def note_instructions() -> None:
-    """Wraps the method that gets the `instructions=` of a run, which no hook sees before its first
-    step."""
-    get_instructions: Any = Agent[Any, Any]._get_instructions
+def note_options() -> None:
+    """Wraps the method with which each run begins, in the branch of its caller."""
+    iterate: Any = Agent[Any, Any].iter
 
-    def noting(self: Any, additional_instructions: Any = None, *args: Any, **kwargs: Any) -> Any:
-        given = _instructions.normalize_instructions(additional_instructions)
-        starts.given_instructions.set(tuple(map(_describe_instruction, given)))
-        return get_instructions(self, additional_instructions, *args, **kwargs)
+    @functools.wraps(iterate)
+    def noting(*args: Any, **options: Any) -> Any:
+        if steps.may_store():
+            instructions = _instructions.normalize_instructions(options.get("instructions"))
+            described = list(map(_describe_instruction, instructions))
+            starts.given.set(starts.Given(options, described, starts.is_in_branch()))
+        return iterate(*args, **options)
 
-    Agent._get_instructions = noting
+    Agent.iter = noting
 
 
 def _describe_instruction(instruction: object) -> str:
@@ -121,10 +135,10 @@ def may_block_text(ctx: RunContext[Any]) -> bool:
 
 
 def _has_hook(capability: AbstractCapability[Any], hook: str) -> bool:
-    if isinstance(capability, Hooks):
-        return bool(capability._registry.get(hook))
+    if isinstance(capability, Hooks) and capability._registry.get(hook):
+        return True
 
-    defaults = (getattr(base, hook) for base in (AbstractCapability, WrapperCapability))
+    defaults = (getattr(base, hook) for base in (AbstractCapability, WrapperCapability, Hooks))
     return getattr(type(capability), hook) not in defaults
 
 

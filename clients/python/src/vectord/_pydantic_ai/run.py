@@ -30,47 +30,34 @@ from .._adapters import (
     late_call,
     lost_call,
     parsed,
-    unsupported,
 )
+from .._calls import Level
 from .._contexts import Tracker
-from . import steps, usage
-from .places import Place
-from .starts import Start, Twin, digest
+from . import starts, steps, usage
+from .earlier import digest
 
 current = contextvars.ContextVar["Run | None"]("vectord_agent_run", default=None)
 
 
 class Run:
-    def __init__(self, name: str, start: Start, deps: object, tool_policy: StepPolicy) -> None:
-        self.agent = start.agent
+    def __init__(self, agent: str, name: str, ctx: RunContext[Any], policy: StepPolicy, *, is_earlier: bool) -> None:
+        self.agent = agent
         self.name = name
-        self.tool_policy = tool_policy
-        self.tracker = Tracker.of(steps.task(), deps)
-        self._start = start
+        self.run_id = ctx.run_id
+        self.tool_policy = policy
+        self.is_earlier = is_earlier
+        """It has the earlier format, in which hooks are no steps."""
+        self.tracker = Tracker.of(steps.task(), ctx.deps)
         self._id = call_id(steps.task(), name)
-        self._is_compared = False
-
-    @classmethod
-    async def begin(cls, agent: str, ctx: RunContext[Any], tool_policy: StepPolicy) -> Run:
-        place = Place.current()
-
-        is_named = not (ctx.run_id or "").startswith(_run_id_prefix())
-        is_racing = steps.task()._journal.has_had_parallel_steps()  # pyright: ignore[reportPrivateUsage]
-        in_branch = is_named or is_racing or ctx.run_id in place.branch_runs
-        known_deps = place.known_deps if ctx.run_id in place.branch_runs else {}
-        start = Start.of(agent, ctx, ctx.run_id if is_named else None, in_branch, known_deps)
-
-        name = await place.roster.name_of(start)
-        return cls(name, start, ctx.deps, tool_policy)
 
     # Names.
 
     def step_name(self, label: str) -> str:
-        return fitted(Place.current().use_name(f"{self.name}: {label}"))
+        return fitted(Level.of(steps.task()).use_name(f"{self.name}: {label}"))
 
     def has_stored(self, label: str) -> bool:
         """Reports whether the task has the step that the next use of a label would name."""
-        name = Place.current().next_name(f"{self.name}: {label}")
+        name = Level.of(steps.task()).next_name(f"{self.name}: {label}")
         return steps.task().has_step(fitted(name))
 
     def shown_call(self, turn: int, call: ToolCallPart) -> ToolCall:
@@ -79,32 +66,14 @@ class Run:
 
     # The model.
 
-    def before_model(self, ctx: RunContext[Any], request: object) -> None:
-        """Makes sure that nothing has differed silently. `request` is what the model gets beside
-        the prompts."""
-        if not self._is_compared:
-            self._is_compared = True
-            self._refuse_twin(ctx, request)
-
+    def before_model(self, ctx: RunContext[Any]) -> None:
+        """Parks the task if this replay has skipped a stored call of the last turn, or its changes."""
         self.tracker.check()
-        self._park_for_lost_calls(ctx)
-
-    def _park_for_lost_calls(self, ctx: RunContext[Any]) -> None:
-        """Parks the task if this replay has skipped a stored call of the last turn."""
         for n, call in enumerate(last_calls(ctx.messages), 1):
             step = f"{self.name}: {_call_label(ctx.run_step - 1, n, call.tool_name, call)}"
-            is_skipped = Place.current().next_name(step) == step
+            is_skipped = Level.of(steps.task()).next_name(step) == step
             if is_skipped and steps.task().has_step(fitted(step)):
                 steps.task().park(lost_call(step))
-
-    def _refuse_twin(self, ctx: RunContext[Any], request: object) -> None:
-        """Runs with equal starts go by their order, so in branches they must be interchangeable."""
-        twin = Twin.of(self._start, ctx, request)
-        first = Place.current().twins.setdefault(self._start.key, twin)
-        if twin.must_not_swap_with(first):
-            equal = "run_id" if self._start.run_id else "prompt, model and data in their deps"
-            problem = f"different runs of {self.agent!r} have the same {equal}, so a replay could swap their answers"
-            raise unsupported(f"{problem}: give each its own run_id")
 
     # Tools, and other functions of the application.
 
@@ -125,7 +94,7 @@ class Run:
         async def run() -> Any:
             nonlocal has_run
             has_run = True
-            Place.current().flow = asyncio.current_task()
+            starts.flow.set((steps.task().current_step, asyncio.current_task()))
 
             with usage.measured(ctx.usage) as spent:
                 result, changes = await self.tracker.record(body())
@@ -147,23 +116,6 @@ class Run:
         if decision.type == "approve":
             return ToolApproved(override_args=decision.arguments)
         return ToolDenied(decision.message) if decision.message else ToolDenied()
-
-
-def new_run_id() -> str:
-    """Returns the default id of a run, and notes whether a branch begins it. That shows only here,
-    because `wrap_run` has an asyncio task of its own."""
-    place = Place.current()
-    in_branch = place.is_in_branch()
-
-    run_id = place.use_name(_run_id_prefix() + (" in a branch" if in_branch else ""))
-    if in_branch:
-        place.branch_runs.add(run_id)
-    return run_id
-
-
-def _run_id_prefix() -> str:
-    task = steps.task()
-    return f"{task.id} run" if task.current_step is None else f"{task.id} {digest(task.current_step)} run"
 
 
 def last_calls(messages: list[ModelMessage]) -> list[ToolCallPart]:

@@ -10,7 +10,7 @@ import asyncio
 import concurrent.futures
 import dataclasses
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from typing import Any, cast
 
 import anyio
@@ -18,9 +18,11 @@ from pydantic_ai.durable_exec import is_non_retryable, record_durable_unit
 from pydantic_ai.exceptions import ModelQuotaExceededError
 
 from .. import AsyncRunningTask, RunningTask, StepPolicy, Stopped, _scope, current_task
-from .._adapters import Task, awaited
+from .._adapters import Task, awaited, tool_policy
 
 INTERRUPT_SECONDS = 0.05  # how often a thread that waits for the event loop can be interrupted
+
+_OF_HANDLER = "_vectord_of_handler"  # marks an error
 
 Body = Callable[[], Awaitable[Any]]
 
@@ -41,18 +43,44 @@ def may_store() -> bool:
     return running is not None and running.can_have_steps
 
 
-def with_retry_rule(policy: StepPolicy | None, *, has_steps: bool = False) -> StepPolicy:
+def with_retry_rule(policy: StepPolicy | None) -> StepPolicy:
     policy = policy or StepPolicy()
-    return dataclasses.replace(policy, retry_if=policy.retry_if or _is_temporary, has_steps=has_steps)
+    return dataclasses.replace(policy, retry_if=policy.retry_if or _is_temporary)
+
+
+def for_application(policy: StepPolicy | None, *, has_steps: bool) -> StepPolicy:
+    """Returns the policy for tools and the like, which are retried only on request."""
+    return dataclasses.replace(with_retry_rule(tool_policy(policy)), has_steps=has_steps)
 
 
 def _is_temporary(error: Exception) -> bool:
     """Adds the errors that Pydantic AI knows to be final to a step's usual rule."""
-    if is_non_retryable(error) or isinstance(error, ModelQuotaExceededError):
+    if is_non_retryable(error) or isinstance(error, ModelQuotaExceededError) or hasattr(error, _OF_HANDLER):
         return False
 
     status = getattr(error, "status_code", None) or getattr(getattr(error, "response", None), "status_code", None)
     return status not in range(400, 500) or status in (408, 409, 425, 429)
+
+
+async def handled(handler: Callable[..., Awaitable[None]], ctx: object, events: AsyncIterable[Any]) -> None:
+    """Calls the application's handler of events. Its own error must not cost another call of the model."""
+    has_stream_failed = False
+
+    async def watched() -> AsyncIterator[Any]:
+        nonlocal has_stream_failed
+        try:
+            async for event in events:
+                yield event
+        except Exception:
+            has_stream_failed = True
+            raise
+
+    try:
+        await handler(ctx, watched())
+    except Exception as e:
+        if not has_stream_failed:
+            vars(e)[_OF_HANDLER] = True
+        raise
 
 
 async def unit(name: str, body: Body, policy: StepPolicy) -> Any:

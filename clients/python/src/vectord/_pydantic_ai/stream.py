@@ -21,11 +21,11 @@ from pydantic_ai import (
     ToolReturnPart,
     UnexpectedModelBehavior,
 )
-from pydantic_ai.durable_exec import JSON_CODEC
 from pydantic_ai.messages import RetryFeedbackPart
 
 from .._adapters import Streamed, ToolCall, parsed, stream_call, stream_result, stream_text
 from . import steps
+from .endings import response_in
 from .run import Run
 
 current = contextvars.ContextVar["Stream | None"]("vectord_agent_stream", default=None)
@@ -80,7 +80,7 @@ class Stream:
         """Ends the model's step, whose result is `stored`."""
         self.is_new = True
         if not self._holds_back:
-            await self._show_calls(_response_in(stored))
+            await self._show_calls(response_in(stored))
 
     def after_model(self, stored: Any) -> None:
         self._is_unfinished = stored.get("response", stored).get("state") == "suspended"
@@ -161,10 +161,6 @@ def _text_of(event: AgentStreamEvent) -> str:
             return text
         case _:
             return ""
-
-
-def _response_in(stored: Any) -> ModelResponse:
-    return JSON_CODEC.load(ModelResponse, stored.get("response", stored))
 
 
 def _asks_again(messages: list[ModelMessage]) -> bool:
