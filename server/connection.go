@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -25,8 +26,15 @@ const (
 	lingerBytes   = 64 << 20
 )
 
+// unusedGrace is how long a connection may wait with its first request once the server shuts down.
+// Node's fetch opens connections in reserve, and fasthttp would wait five seconds for each.
+const unusedGrace = 100 * time.Millisecond
+
 // clientListener accepts connections of type *clientConn.
-type clientListener struct{ net.Listener }
+type clientListener struct {
+	net.Listener
+	serving context.Context // ends when the server shuts down
+}
 
 // Accept implements net.Listener.
 func (l *clientListener) Accept() (net.Conn, error) {
@@ -34,7 +42,9 @@ func (l *clientListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &clientConn{Conn: conns.Stamp(c)}, nil
+	client := &clientConn{Conn: conns.Stamp(c)}
+	client.closeIfUnused(l.serving)
+	return client, nil
 }
 
 // clientConn is the connection of a client. TLS, if any, runs on top of it. Only one goroutine
@@ -42,8 +52,10 @@ func (l *clientListener) Accept() (net.Conn, error) {
 // the method watch.
 type clientConn struct {
 	net.Conn
-	linger atomic.Bool // set immediately before Close
-	ahead  []byte      // bytes that the method watch has read; the next Read returns them
+	linger  atomic.Bool // set immediately before Close
+	ahead   []byte      // bytes that the method watch has read; the next Read returns them
+	used    atomic.Bool // a Read has returned
+	unwatch func() bool // ends closeIfUnused; nil: it was not called
 
 	held      int           // bytes of the response being written; see hold
 	memory    *quota.Memory // to which the held bytes are returned
@@ -56,11 +68,28 @@ func (c *clientConn) NetConn() net.Conn { return c.Conn }
 // Read implements net.Conn.
 func (c *clientConn) Read(p []byte) (int, error) {
 	if len(c.ahead) == 0 {
-		return c.Conn.Read(p)
+		n, err := c.Conn.Read(p)
+		c.used.Store(true)
+		return n, err
 	}
 	n := copy(p, c.ahead)
 	c.ahead = c.ahead[n:]
 	return n, nil
+}
+
+// closeIfUnused closes the connection soon after serving has ended, unless the client has sent
+// something by then.
+func (c *clientConn) closeIfUnused(serving context.Context) {
+	c.unwatch = context.AfterFunc(serving, func() {
+		if c.used.Load() {
+			return
+		}
+		time.AfterFunc(unusedGrace, func() {
+			if !c.used.Load() {
+				_ = c.Conn.Close() // fails only if it is closed
+			}
+		})
+	})
 }
 
 // arrivalDelay returns how long the current request on c had been on this machine at the given
@@ -161,6 +190,9 @@ func (c *clientConn) responseSent() {
 
 // Close implements net.Conn.
 func (c *clientConn) Close() error {
+	if c.unwatch != nil {
+		c.unwatch()
+	}
 	if half, ok := conns.Find[*net.TCPConn](c.Conn); ok && c.linger.CompareAndSwap(true, false) {
 		if half.CloseWrite() == nil && c.SetReadDeadline(time.Now().Add(lingerTimeout)) == nil {
 			_, _ = io.CopyN(io.Discard, c.Conn, lingerBytes) // an error does not matter: the connection is closed next

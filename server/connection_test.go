@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/vectord/vectord/internal/testutil"
@@ -38,4 +40,30 @@ func TestWatchKeepsDataAndNoticesTheEnd(t *testing.T) {
 	if len(gone) != 0 {
 		t.Error("the end was noticed twice")
 	}
+}
+
+func TestShutdownClosesUnusedConnections(t *testing.T) {
+	f := func(sends, wantOpen bool) {
+		synctest.Test(t, func(t *testing.T) {
+			client, server := net.Pipe()
+			defer client.Close()
+			serving, shutDown := context.WithCancel(t.Context())
+			c := &clientConn{Conn: server}
+			c.closeIfUnused(serving)
+			go func() { _, _ = io.Copy(io.Discard, c) }() // until one side closes
+
+			shutDown()
+			time.Sleep(unusedGrace / 2)
+			if sends {
+				_, _ = client.Write([]byte("G")) // the next write shows a failure
+			}
+			time.Sleep(unusedGrace)
+
+			if _, err := client.Write([]byte("E")); (err == nil) != wantOpen {
+				t.Errorf("sends=%v: a write got %v, want the connection open=%v", sends, err, wantOpen)
+			}
+		})
+	}
+	f(true, true)
+	f(false, false)
 }

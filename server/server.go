@@ -263,7 +263,7 @@ func (s *Server) ServeTLS(ln net.Listener, config *tls.Config) error {
 // limited wraps ln with the limits on connections.
 func (s *Server) limited(ln net.Listener) net.Listener {
 	limits := conns.Limits{Max: s.options.MaxConnections, Spare: probeConnections}
-	return &clientListener{Listener: conns.Limit(ln, limits, s.metrics.dropped.Inc)}
+	return &clientListener{Listener: conns.Limit(ln, limits, s.metrics.dropped.Inc), serving: s.serving}
 }
 
 // connStateChanged is called by fasthttp when the state of a connection changes. A connection that
