@@ -67,6 +67,9 @@ type Options struct {
 	// Metrics gets the metrics of the DB until it closes. Two DBs can share a registry if each has a
 	// label of its own; see prometheus.WrapRegistererWith. nil: no metrics.
 	Metrics prometheus.Registerer
+	// ManualClock lets the time stand still until DB.ManualClock advances it. It is for tests, see
+	// package vectordtest. A directory keeps the kind of clock with which it was created.
+	ManualClock bool
 
 	fs storage.FS // for tests; nil: the operating system's
 }
@@ -127,7 +130,7 @@ func open(dir string, o Options) (*DB, error) {
 
 // config checks the options and returns the configuration of the node.
 func (o *Options) config(dir string) (c node.Config, err error) {
-	c = node.Config{FS: o.fs, MemoryLimit: o.MemoryLimit, Logger: o.Logger}
+	c = node.Config{FS: o.fs, MemoryLimit: o.MemoryLimit, Logger: o.Logger, ManualClock: o.ManualClock}
 	switch {
 	case dir == "":
 		return c, api.Errorf(api.KindInvalid, "the name of the directory is empty")
@@ -196,6 +199,15 @@ func (db *DB) Router() api.Router { return db.guard.Router(db.node.Scheduler().R
 
 // States keeps the values that agents share.
 func (db *DB) States() api.States { return db.guard.States(db.node.Scheduler().States()) }
+
+// ManualClock returns the clock of a DB with Options.ManualClock, and otherwise nil.
+func (db *DB) ManualClock() api.ManualClock {
+	clock := db.node.ManualClock()
+	if clock == nil {
+		return nil
+	}
+	return db.guard.ManualClock(clock)
+}
 
 // Backup implements api.Database.
 func (db *DB) Backup(ctx context.Context, w io.Writer) error {

@@ -103,6 +103,7 @@ const (
 	CodeQuestionReplaced  Code = "question_replaced" // the answer is for an earlier question of the task
 	CodeStepConflict      Code = "step_conflict"     // the name belongs to a step of another kind, or to none
 	CodeTooManySteps      Code = "too_many_steps"    // or too many bytes in their results
+	CodeNotSettled        Code = "not_settled"       // tasks still ran when the timeout of a manual clock passed
 	CodeTeamNotFound      Code = "team_not_found"
 )
 

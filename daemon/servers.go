@@ -80,8 +80,8 @@ func NewServers(n *node.Node, o ServerOptions, e Environment) Servers {
 func HTTPOptions(n *node.Node, o ServerOptions, e Environment) server.Options {
 	h := server.Options{APIKey: o.APIKey, AltAPIKey: o.AltAPIKey, ReadOnlyAPIKey: o.ReadOnlyAPIKey, JWTRBAC: o.JWTRBAC,
 		CORSOrigins: o.CORSOrigins, Hosts: o.Hosts, Memories: n.Memories(), Dashboard: o.Dashboard, Commit: o.Commit,
-		Gate: n.Gate(), Clock: n, Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage, Measures: n.Measures,
-		Flags: n.Flags(), Models: n.Models(), MCP: newMCP(n, e.Logger).HandleHTTP,
+		Gate: n.Gate(), Clock: n, ManualClock: n.ManualClock(), Now: n.Now, Pools: n, Backup: n.Backup, Usage: n.Usage,
+		Measures: n.Measures, Flags: n.Flags(), Models: n.Models(), MCP: newMCP(n, e.Logger).HandleHTTP,
 		MaxBodyBytes: o.MaxRequestBytes, Memory: quota.NewMemory(max(bodiesBytes(e.MemoryLimit), 2*o.MaxRequestBytes)),
 		Logger: e.Logger, Metrics: e.Metrics, Tracer: e.Tracer}
 	if o.ConverterCommand != nil {

@@ -30,8 +30,8 @@ func TimeCommand(command []byte) (body []byte, ok bool) {
 }
 
 // ReadTime decodes the state that SetTime has stored last. If there is none, state stays as it is.
-func ReadTime(store *storage.Store, state any) error {
-	return store.ScanMeta(func(key string, value []byte) error {
+func ReadTime(rows storage.Reader, state any) error {
+	return rows.ScanMeta(func(key string, value []byte) error {
 		if key != catalog.MetaTime {
 			return nil
 		}

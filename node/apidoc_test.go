@@ -133,7 +133,8 @@ func readExamples(t *testing.T, file string) (out []pageExample) {
 func documented(t *testing.T) (n *Node, dataDir string, o server.Options) {
 	t.Helper()
 	dataDir = t.TempDir()
-	n, err := Open(Config{DataDir: dataDir, Logger: quiet, WebhookURLs: []string{"https://hooks.example.com/"}})
+	n, err := Open(Config{DataDir: dataDir, Logger: quiet, WebhookURLs: []string{"https://hooks.example.com/"},
+		ManualClock: strings.HasSuffix(t.Name(), "/testing.md")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,6 +30,7 @@ import (
 	"github.com/vectord/vectord/models/embedding"
 	"github.com/vectord/vectord/node/internal/cluster"
 	"github.com/vectord/vectord/node/internal/replica"
+	"github.com/vectord/vectord/node/internal/testkit"
 	"github.com/vectord/vectord/replication/pbft/ledger"
 	"github.com/vectord/vectord/scheduler"
 	"github.com/vectord/vectord/scheduler/cron"
@@ -81,6 +82,9 @@ type Config struct {
 	Ledger *Ledger
 	// SkipCheckpoint lets the node migrate its data without keeping a checkpoint for Rollback.
 	SkipCheckpoint bool
+	// ManualClock gives the node a clock for tests, which only Node.ManualClock moves. It excludes
+	// Cluster, Ledger, and data that a real clock has written.
+	ManualClock bool
 	// Fatal is called with the first error after which the node cannot continue safely. nil: the
 	// node logs the error and exits with status 1.
 	Fatal func(error)
@@ -109,6 +113,7 @@ type Node struct {
 	// checkpointer keeps the data from before an upgrade.
 	checkpointer *checkpointer
 	machineClock func() time.Time
+	manualClock  *testkit.Clock // nil: the clock is real
 	// endChecks stops the goroutines of startChecks; nil: they have not started.
 	endChecks func()
 	// cluster holds the parts that only members of a cluster have; nil: the node is on its own.
@@ -118,6 +123,9 @@ type Node struct {
 // Open opens the data directory, or creates it, and returns when the node can serve.
 func Open(c Config) (*Node, error) {
 	if err := checkAge(c.FS, c.DataDir); err != nil {
+		return nil, err
+	}
+	if err := checkManualClock(&c); err != nil {
 		return nil, err
 	}
 
@@ -253,8 +261,14 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 		coordinator.OtherSnapshots = n.cluster.Snapshots()
 		o.LogMetrics = replica.WithLabel(metrics, cluster.ShardLabel, "")
 	}
+	if c.ManualClock {
+		o.Clock = clock.Manual()
+	}
 	if n.replica, err = replica.Open(o); err != nil {
 		return err
+	}
+	if c.ManualClock {
+		n.manualClock = testkit.New(n.replica)
 	}
 	n.flags = flags.NewManager(set, n.replica.Scheduler)
 	return nil
@@ -262,6 +276,9 @@ func (n *Node) openReplica(c *Config, db engine.Options, tasks replica.TaskOptio
 
 func (n *Node) openMemories(c *Config) error {
 	o := memory.Options{Finder: c.Finder, Now: n.Now, Logger: c.Logger}
+	if n.manualClock != nil {
+		o.Now = n.manualClock.Now
+	}
 	if n.replica.Scheduler != nil {
 		o.Scheduler = n.replica.Scheduler
 	} else if c.Finder != nil {

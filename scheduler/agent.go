@@ -38,7 +38,8 @@ type agent struct {
 	lastSeen atomic.Int64
 	meter    meter
 
-	silentSince atomic.Int64 // when it has failed to fetch its tasks; 0: it was seen since then
+	silentSince atomic.Int64  // when it has failed to fetch its tasks; 0: it was seen since then
+	signs       atomic.Uint64 // counts its signs of life, see watchAgents
 }
 
 // traits are the settings of an agent that decide whether it suits a task.
@@ -57,6 +58,7 @@ func (a *agent) serves(queue string) bool { return slices.Contains(a.config.Queu
 func (a *agent) seen(now int64) {
 	a.lastSeen.Store(now)
 	a.silentSince.Store(0)
+	a.signs.Add(1)
 }
 
 // silent reports whether the agent has failed to fetch its tasks by the given time; see confirm.go.

@@ -25,7 +25,12 @@ func (s tasksAPI) CallOne(ctx context.Context, call api.TaskCall) (api.CallOutco
 
 // Call implements api.Tasks.
 func (s tasksAPI) Call(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
-	return effect.Whole(ctx, func(ctx context.Context) ([]api.CallOutcome, error) { return s.callAll(ctx, calls) })
+	return effect.Whole(ctx, func(ctx context.Context) ([]api.CallOutcome, error) {
+		if s.o.Manual {
+			return s.callManually(ctx, calls)
+		}
+		return s.callAll(ctx, calls)
+	})
 }
 
 func (s *Scheduler) callAll(ctx context.Context, calls []api.TaskCall) ([]api.CallOutcome, error) {
@@ -256,6 +261,7 @@ func (x *tx) call(c *commands.Call) (api.CallOutcome, error) {
 	}
 	if a := x.s.agents[t.Agent]; a != nil {
 		a.calledAt.Store(x.now)
+		a.signs.Add(1)
 	}
 	switch c.Kind {
 	case api.CallComplete:

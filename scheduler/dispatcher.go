@@ -76,6 +76,7 @@ type dispatcherOptions struct {
 	logger     *slog.Logger
 
 	memoryShort func() bool // see Options.MemoryShort
+	manual      bool        // see Options.Manual
 }
 
 // The dispatcher keeps its data about a queue, an agent or a task inside that object, because a map

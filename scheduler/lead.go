@@ -29,6 +29,9 @@ func (s *Scheduler) Lead(leading bool) {
 	}
 	l := s.beginLeadership()
 	l.services.Go(l.driver.Run, l.dispatcher.Run, l.dispatcher.refresh, l.sweeper.Run, s.state.outbox.Run)
+	if s.o.Manual {
+		l.services.Go(s.watchAgents)
+	}
 }
 
 // beginLeadership creates the services of a leadership, but does not run them.
@@ -43,7 +46,7 @@ func (s *Scheduler) beginLeadership() *leadership {
 	s.state.Lock()
 	defer s.state.Unlock()
 	l.dispatcher = newDispatcher(s.state, dispatcherOptions{stop: l.stop, background: &s.background, now: s.now,
-		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger, memoryShort: s.memoryShort})
+		embed: s.embedFunc(), flags: s.o.Flags, logger: s.o.Logger, memoryShort: s.memoryShort, manual: s.o.Manual})
 	l.sweeper.dispatcher = l.dispatcher
 	s.leads.Store(l)
 	s.leader.Begin(l.stop)

@@ -56,6 +56,9 @@ func (s tasksAPI) Lease(ctx context.Context, r api.LeaseRequest) ([]api.Task, er
 		if leased[i].Steps > 0 {
 			leased[i].StepsEpoch += s.firstEpoch
 		}
+		if s.interceptor.Load() != nil {
+			leased[i].LimitedSteps = []string{"*"}
+		}
 	}
 	return leased, err
 }

@@ -108,7 +108,8 @@ func (d *dispatcher) poll(ctx context.Context, r *api.LeaseRequest) (*poll, erro
 	}
 	d.wait(p, false)
 	a.asks(d.now())
-	if r.Confirm && len(p.chosen) > 0 && time.Since(began) >= confirmAfter {
+	// A manual clock would move on without an agent that is slow to confirm.
+	if r.Confirm && !d.manual && len(p.chosen) > 0 && time.Since(began) >= confirmAfter {
 		d.awaitConfirmation(ctx, p)
 		return &poll{agent: a}, nil
 	}

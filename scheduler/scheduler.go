@@ -119,6 +119,8 @@ type Options struct {
 	Now    func() int64
 	Jump   clock.Jump   // the last jump of the log's time
 	Logger *slog.Logger // nil: slog.Default()
+	// Manual says that Now stands still, except together with a call of Scheduler.Skip.
+	Manual bool
 	// MemoryLimit is the process's limit in bytes; 0: none. It bounds the states and the payloads
 	// that are kept in memory.
 	MemoryLimit int64
@@ -164,7 +166,9 @@ type Scheduler struct {
 	// has an open dispatcher until the lock is released.
 	leads atomic.Pointer[leadership]
 
-	storingModel chan struct{} // full while storeModel runs
+	storingModel chan struct{}               // full while storeModel runs
+	interceptor  atomic.Pointer[Interceptor] // see Intercept
+	manualIDs    atomic.Uint32               // see inOrder
 
 	// The state's lock guards these fields.
 	waiters    map[api.TaskID][]*waiter // callers that wait for the end of a task

@@ -216,7 +216,7 @@ func (s *Scheduler) prepare(ctx context.Context, queue string, tasks []api.NewTa
 	}
 
 	for i, id := range commands.NewTaskIDs(now, len(c.Tasks)) {
-		c.Tasks[i].ID = id
+		c.Tasks[i].ID = s.inOrder(id)
 	}
 
 	if err := s.prepareQueue(ctx, c, refused); err != nil {

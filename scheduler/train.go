@@ -142,7 +142,7 @@ func (d *dispatcher) train(q *queue, scope examples.Scope, want freshness) *trai
 	}
 
 	urgent := want == withExamples || wanted.agents != tr.source.agents
-	if tr.running == nil && (urgent || now >= ts.restAt) {
+	if tr.running == nil && (urgent || now >= ts.restAt || d.manual) {
 		tr.running = &trainingRun{source: wanted, done: make(chan struct{}), giveUp: time.Now().Add(trainWaitMax)}
 		job := &trainingJob{trainingRun: tr.running, queue: q, scope: scope, training: tr, of: of, inputs: d.inputsOf(q, scope, tr)}
 		d.background.Go(func() { service.Do(d.logger, func() { d.runTraining(job) }) })

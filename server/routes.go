@@ -89,6 +89,7 @@ func (s *Server) newRoutes(e Engine) (all []route) {
 		profilesAPI{},
 		&demoAPI{demo: console.Demo{Engine: e, Scheduler: o.Scheduler}, cluster: o.Cluster},
 		&clockAPI{clock: o.Clock},
+		&manualClockAPI{clock: o.ManualClock},
 		&purgeAPI{purger: o.Purger, cluster: o.Cluster},
 		&clusterAPI{cluster: o.Cluster, engine: e, inLedger: o.Ledger != nil},
 		&ledgerAPI{ledger: o.Ledger},

@@ -132,9 +132,11 @@ type Options struct {
 	Usage    func() monitor.Usage         // of the machine by this node; nil: unknown
 	Measures func() []monitor.SeriesGroup // of this node, for its history
 	Clock    Clock                        // nil: the routes for the time are refused
-	Cluster  Cluster                      // nil means a standalone server
-	Teams    Teams                        // teams with their own tasks, which need Cluster; nil: no routes for them
-	Ledger   Ledger                       // nil: the server is not a member of a ledger
+	// ManualClock is the clock of a server for tests; nil: its routes are refused.
+	ManualClock api.ManualClock
+	Cluster     Cluster // nil means a standalone server
+	Teams       Teams   // teams with their own tasks, which need Cluster; nil: no routes for them
+	Ledger      Ledger  // nil: the server is not a member of a ledger
 
 	Dashboard fs.FS // files of the console, see package web; nil: none
 

@@ -89,6 +89,7 @@ type Worker struct {
 	described []api.Function
 	functions map[string]function
 	started   atomic.Bool
+	known     chan struct{} // see Started
 	cache     *stepCache
 
 	interruptGrace time.Duration
@@ -124,7 +125,7 @@ func New(db Database, o Options) *Worker {
 	o.Concurrency, o.Grace = cmp.Or(o.Concurrency, 1), cmp.Or(o.Grace, defaultGrace)
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("worker", o.Name)
 	return &Worker{db: db, options: o, functions: map[string]function{}, tasks: map[leaseKey]*task{},
-		cache: newStepCache(), interruptGrace: interruptGrace, abandonedMax: abandonedMax}
+		known: make(chan struct{}), cache: newStepCache(), interruptGrace: interruptGrace, abandonedMax: abandonedMax}
 }
 
 // programHash returns a hash of the running program's file. If that cannot be read, all such
@@ -203,6 +204,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		}
 		return fmt.Errorf("register worker %q: %w", w.options.Name, err)
 	}
+	close(w.known)
 	w.log(slog.LevelInfo, "the worker has started", "queues", w.options.Queues,
 		"functions", slices.Sorted(maps.Keys(w.functions)), "version", w.options.Version)
 	err := w.takeTasks(taking, life, &running)
@@ -215,6 +217,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 	return nil
 }
+
+// Started returns a channel that is closed once [Worker.Run] has registered the worker.
+func (w *Worker) Started() <-chan struct{} { return w.known }
 
 func (w *Worker) check() error {
 	switch {

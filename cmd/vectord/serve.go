@@ -79,6 +79,7 @@ type serveCmd struct {
 	LogLevel           string            `help:"debug, info, warn or error." enum:"debug,info,warn,error" default:"info" setting:""`
 	Insecure           bool              `help:"Without a key, allow other machines to connect, and allow --allow-exec." setting:""`
 	StopWithStdin      bool              `help:"Stop when standard input closes, so that a private server ends with the program that started it."`
+	ManualClock        bool              `help:"For tests: the time stands still until a request advances it. Needs a data directory that no real clock has written."`
 	Background         bool              `hidden:""` // serve only the clients of package local, while they need it
 }
 
@@ -280,7 +281,7 @@ func (c *serveCmd) serverOptions(logger *slog.Logger) (o daemon.ServerOptions, e
 func (c *serveCmd) nodeConfig(logger *slog.Logger) (n node.Config, err error) {
 	n = node.Config{DataDir: c.DataDir, SnapshotDir: c.SnapshotDir, SnapshotURLs: listed(c.SnapshotURLs),
 		WebhookURLs: listed(c.WebhookURLs), AllowExec: listed(c.AllowExec), SkipCheckpoint: c.SkipCheckpoint, Logger: logger,
-		SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }}
+		ManualClock: c.ManualClock, SetHeapLimit: func(bytes int64) { debug.SetMemoryLimit(bytes) }}
 	if n.Finder, err = c.LLM.finder(logger); err != nil {
 		return n, err
 	}

@@ -61,6 +61,7 @@ type State struct {
 	// Rewound is how far the log has gone back, as long as tasks or states are left whose times
 	// must follow; otherwise 0.
 	Rewound int64 `json:"rewound,omitempty"`
+	Manual  bool  `json:"manual,omitempty"` // the log has a manual clock
 }
 
 // Log has the time of a log on one node. It goes on from the last entry by the monotonic clock, so
@@ -89,6 +90,9 @@ func (l *Log) Now() int64 {
 }
 
 func (l *Log) now() time.Time {
+	if l.node.IsManual() {
+		return l.node.Now()
+	}
 	now := l.steady.now()
 	if l.leading {
 		return now

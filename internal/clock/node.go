@@ -5,10 +5,14 @@
 // Log has the time of one log, which follows the Node only by entries of this log, so that all
 // replicas see the same jumps. docs/internals/decisions/replication.md has the reasons.
 //
+// For the tests of users, a Node can be manual. Then all three kinds are the same, and stand still
+// until an entry of the log moves them.
+//
 // Times of type int64 are milliseconds since the Unix epoch.
 package clock
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -39,6 +43,7 @@ func (r *reading) now() time.Time { return r.shown.Add(time.Since(r.at)) }
 type Node struct {
 	machine func() time.Time
 	alone   bool
+	manual  *atomic.Int64 // the time of a manual clock, or 0 before its log is open; nil: the clock is real
 
 	agreed    atomic.Pointer[reading] // nil until a majority has answered
 	hasAgreed chan struct{}           // closed when agreed is set
@@ -54,6 +59,18 @@ func Alone(machine func() time.Time) *Node {
 	close(n.hasAgreed)
 	return n
 }
+
+// Manual returns the clock of a single server that shows the time of its log's last entry. A new
+// log begins at the present.
+func Manual() *Node {
+	millis, start := new(atomic.Int64), time.Now().UnixMilli()
+	n := Alone(func() time.Time { return time.UnixMilli(cmp.Or(millis.Load(), start)) })
+	n.manual = millis
+	return n
+}
+
+// IsManual reports whether the function Manual has made the clock.
+func (n *Node) IsManual() bool { return n.manual != nil }
 
 // Member returns the clock of a node of a cluster. The caller regularly calls Agree.
 func Member(machine func() time.Time) *Node {
@@ -102,6 +119,9 @@ func (n *Node) Await(ctx context.Context) {
 
 // saw notes the time of an entry of a log.
 func (n *Node) saw(millis int64) {
+	if n.manual != nil {
+		n.manual.Store(millis)
+	}
 	if millis == 0 || n.Agreed() {
 		return
 	}

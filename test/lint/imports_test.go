@@ -18,8 +18,8 @@ const module = "github.com/vectord/vectord"
 // layers lists the top-level folders from the top down; "." is the root package. A package may
 // import packages of its own folder and of the folders after it. Tests may import any layer, so
 // that they can run a part against a real server.
-var layers = []string{"cmd", "test", "bench", "deploy", "examples", "daemon", ".", "node", "server", "importer", "worker", "client", "memory", "flags", "engine",
-	"scheduler", "replication", "storage", "index", "models", "internal", "api", "docs", "web"}
+var layers = []string{"cmd", "test", "bench", "deploy", "examples", "daemon", "vectordtest", ".", "node", "server", "importer", "worker", "client", "memory",
+	"flags", "engine", "scheduler", "replication", "storage", "index", "models", "internal", "api", "docs", "web"}
 
 // owners lists modules that only certain packages may import. All packages may import modules that
 // are not listed.

@@ -61,6 +61,8 @@ var unraced = map[string]string{
 
 	"POST /clock/repair":                  "concerns the whole cluster, so trials cannot share one",
 	"POST /clock/confirm":                 "concerns the whole cluster, so trials cannot share one",
+	"POST /clock/advance":                 "needs a manual clock, which no cluster has",
+	"POST /clock/crash-test":              "needs a manual clock, which no cluster has",
 	"POST /cluster/leader":                "concerns the whole cluster, so trials cannot share one",
 	"DELETE /cluster/peer/{peer}":         "concerns the whole cluster, so trials cannot share one",
 	"DELETE /cluster/peer/{peer}/removal": "concerns the whole cluster, so trials cannot share one",

@@ -4,6 +4,7 @@
 - If a program begins with the name of a file, it is a worker, and runs until the end of the page.
 - The text or JSON after a block is what it prints. `…` stands for anything.
 - A block marked with `skip` is not run.
+- A block marked with `test` is run by pytest.
 - A program marked with `twice` is killed in its first run, and runs again.
 - Before a block marked with `cluster`, the server becomes the first node of a cluster.
 """
@@ -95,6 +96,9 @@ def test_guide(
                         ["bash", "-ec", script], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, check=True
                     )
                     printed = run.stdout.decode()
+                elif language == "python" and "test" in note:
+                    (tmp_path / "test_page.py").write_text(text)
+                    subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=tmp_path, env=environment, check=True)
                 elif language == "python" and text.startswith("# "):
                     agents = len(client.agents.list())
                     workers.append(subprocess.Popen([sys.executable, "-c", text], cwd=tmp_path, env=environment))

@@ -108,12 +108,13 @@ export class Engine {
     }
 
     /** Does tasks until the worker must stop. After `force`, it does not wait for functions. */
-    async run(force: AbortSignal): Promise<void> {
+    async run(force: AbortSignal, registered: () => void): Promise<void> {
         const {name, version, queues, functions, log, stopping: {signal: stop}} = this.options;
         stop.addEventListener('abort', () => this.settled(), {once: true});
         const timer = setInterval(() => void this.lookAfter(), tickMs);
         try {
             await this.takeBack(stop);
+            registered();
             const work = `queues: ${queues.join(', ')}; functions: ${[...functions.keys()].join(', ')}`;
             log.info(`worker ${name} has started (${work}; server: ${this.transport.url}; version: ${version ?? 'unknown'})`);
             await this.takeTasks(stop).catch((error: Error) => (this.fault ??= error));

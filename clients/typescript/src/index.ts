@@ -1,5 +1,6 @@
 export type {ChunkOptions} from './chunks.js';
 export {Client} from './client.js';
+export {Clock, type ClockOptions, type CrashReport, CrashTestFailed, type CrashTestOptions} from './clock.js';
 export type {StepContext} from './context.js';
 export type {DocumentFormat, DocumentInfo, DocumentOptions, DocumentPassage, Documents, DocumentSearchOptions, DocumentText, DocumentWriteOptions, FoundPassages, NewDocument, PassagePlace, StoredDocument} from './documents.js';
 export type {Duration} from './duration.js';

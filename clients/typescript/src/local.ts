@@ -1,3 +1,5 @@
+import {Clock} from './clock.js';
+
 const logLinesKept = 50;
 const stopMs = 15_000; // the server needs at most 10 s
 
@@ -8,6 +10,8 @@ export interface LocalOptions {
     port?: number;
     /** Further options of `vectord serve`, such as `['--cors', '*']`. */
     options?: readonly string[];
+    /** The server's time stands still until `server.clock` advances it. */
+    manualClock?: boolean;
 }
 
 /** A server that belongs to this process. */
@@ -16,6 +20,8 @@ export interface LocalServer {
     readonly url: string;
     /** The number of the server's process. */
     readonly pid: number;
+    /** Moves the time of a server with a manual clock, and runs crash tests on it. */
+    readonly clock: Clock;
     /** Stops the server, and resolves when it has ended. */
     stop(): Promise<void>;
 }
@@ -44,15 +50,16 @@ export function binary(): string {
  *
  * It ends with this process, also if that crashes. It needs Node, Deno or Bun.
  */
-export async function local({path, port = 0, options = []}: LocalOptions = {}): Promise<LocalServer> {
+export async function local({path, port = 0, options = [], manualClock = false}: LocalOptions = {}): Promise<LocalServer> {
     const {spawn} = process.getBuiltinModule('node:child_process');
     const {mkdtempSync, rmSync} = process.getBuiltinModule('node:fs');
     const {tmpdir} = process.getBuiltinModule('node:os');
     const folder = path ?? mkdtempSync(`${tmpdir()}/vectord-`);
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('VECTORD_')));
     const address = ['--data-dir', folder, '--http', `127.0.0.1:${port}`, '--grpc', '', '--tcp', ''];
+    const clock = manualClock ? ['--manual-clock'] : [];
     // The server stops when its standard input closes, which happens however this process ends.
-    const server = spawn(binary(), ['serve', ...address, '--stop-with-stdin', '--log-format', 'json', ...options], {
+    const server = spawn(binary(), ['serve', ...address, ...clock, '--stop-with-stdin', '--log-format', 'json', ...options], {
         env,
         stdio: ['pipe', 'ignore', 'pipe'],
         detached: true, // Ctrl+C is for this process
@@ -87,6 +94,7 @@ export async function local({path, port = 0, options = []}: LocalOptions = {}): 
     return {
         url,
         pid: server.pid as number,
+        clock: new Clock(url),
         async stop() {
             server.ref();
             server.stdin.end();

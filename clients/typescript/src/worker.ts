@@ -86,6 +86,8 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
     private readonly stopping = new AbortController();
     private readonly hurrying = new AbortController();
     private running: Promise<void> | undefined;
+    private registered: () => void = () => undefined;
+    private readonly started = new Promise<void>((resolve) => (this.registered = resolve));
 
     constructor(
         queues: string | readonly string[],
@@ -132,6 +134,14 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
     }
 
     /**
+     * Runs the worker in the background, and resolves when the server knows it. If the worker ends
+     * with an error later, `run` and `stop` reject with it.
+     */
+    async start(): Promise<void> {
+        await Promise.race([this.run(), this.started]);
+    }
+
+    /**
      * Stops the worker, and resolves when it has ended. A second call does not wait for functions.
      */
     async stop(): Promise<void> {
@@ -154,7 +164,7 @@ export class Worker<T extends TaskTypes<T> = AnyTasks> {
         catchStrayErrors();
         const ignoreSignals = onSignal(() => stopping.abort());
         try {
-            await engine.run(this.hurrying.signal);
+            await engine.run(this.hurrying.signal, this.registered);
         } finally {
             ignoreSignals();
             guard.stop();

@@ -170,6 +170,11 @@ func (r *Replica) open(o *Options) (err error) {
 		return err
 	}
 	r.DB.Start(r.Log)
+	if r.node.IsManual() { // the first entry marks the data
+		if err := r.SkipTo(r.stop, r.Clock.Now()); err != nil {
+			return fmt.Errorf("start the manual clock: %w", err)
+		}
+	}
 	if o.Ledger == nil {
 		r.measureTime(metrics)
 		r.work.Go(func() { r.WhileLeading(r.stop, r.keepTime) })

@@ -16,8 +16,8 @@ import (
 
 // TaskOptions configure a scheduler, with its schedules and its webhooks.
 type TaskOptions struct {
-	// The function Open sets Now, Jump, Replicated, Admit, MemoryShort, Version and Observer. If
-	// Points is nil, completed tasks write to the collections of this replica.
+	// The function Open sets Now, Jump, Manual, Replicated, Admit, MemoryShort, Version and
+	// Observer. If Points is nil, completed tasks write to the collections of this replica.
 	scheduler.Options
 	Team        string              // empty: the tasks are those of the whole cluster
 	AllowedURLs func(*url.URL) bool // see webhook.Options
@@ -29,7 +29,7 @@ func (r *Replica) openTasks(o *Options) (err error) {
 	tasks, metrics := o.Tasks.Options, prometheus.NewRegistry()
 	tasks.Metrics, tasks.Replicated = metrics, o.Group != nil
 	_, state := r.Clock.State()
-	tasks.Now, tasks.Jump = r.Clock.Now, state.Jump
+	tasks.Now, tasks.Jump, tasks.Manual = r.Clock.Now, state.Jump, r.node.IsManual()
 	if tasks.Points == nil {
 		tasks.Points = ownPoints{r}
 	}

@@ -38,22 +38,19 @@ const (
 	timeRewind  = "rewind"  // go back to To, unless the log is nearly there
 	timeMend    = "mend"    // let more tasks and states follow the last rewind
 	timeConfirm = "confirm" // end the hold after a jump
+	timeSkip    = "skip"    // move a manual clock forward to To
 )
 
 // openClock reads what the store knows about the log's time.
 func (r *Replica) openClock(o *Options) error {
-	last, err := r.Store.LastApplied()
-	if err != nil {
-		return err
-	}
-	var state clock.State
-	if err := engine.ReadTime(r.Store, &state); err != nil {
-		return fmt.Errorf("read the time of the log: %w", err)
-	}
 	if r.node = o.Clock; r.node == nil {
 		r.node = clock.Alone(nil)
 	}
-	r.Clock = clock.NewLog(r.node, last.Time, state)
+	last, state, err := readClock(r.Store.Reader, r.node.IsManual())
+	if err != nil {
+		return fmt.Errorf("open data directory %q: %w", o.Dir, err)
+	}
+	r.Clock = clock.NewLog(r.node, last, state)
 	return nil
 }
 
@@ -118,6 +115,8 @@ func (r *Replica) setTime(a *engine.Applier, e logentry.Entry, body []byte) (cha
 		}
 		e.Time = c.To
 		return true, r.rewind(a, e, from)
+	case timeSkip:
+		return false, r.skip(a, e, c.To)
 	case timeMend:
 		if state.Rewound == 0 {
 			return false, nil

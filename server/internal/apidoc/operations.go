@@ -101,6 +101,9 @@ var operations = map[string]operation{
 	"POST /collections/{name}/cluster":    {tag: tagCluster, summary: "Move, add or drop a replica of a shard of a distributed collection, recover a shard, or change the number of shards", params: settingParams, body: "ShardMove", result: "True"},
 	"POST /clock/repair":                  {tag: tagCluster, own: true, summary: "Take the logs whose time is in the future back to the present", result: "ChangedLogs"},
 	"POST /clock/confirm":                 {tag: tagCluster, own: true, summary: "Confirm a jump of the time, so that expired data is deleted now", result: "ChangedLogs"},
+	"GET /clock":                          {tag: tagService, own: true, summary: "The time of a manual clock", result: "ClockTime"},
+	"POST /clock/advance":                 {tag: tagService, own: true, summary: "Advance a manual clock, and wait until nothing more happens", body: "AdvanceClock", result: "ClockTime"},
+	"POST /clock/crash-test":              {tag: tagService, own: true, summary: "Make the next run of a crash test, on a server with a manual clock", body: "CrashTest", result: "CrashTestProgress"},
 
 	"GET /collections":               {tag: tagCollections, summary: "Names of collections", result: "Collections"},
 	"GET /collections/{name}":        {tag: tagCollections, summary: "Settings and state", params: "with_fingerprints", result: "CollectionInfo"},

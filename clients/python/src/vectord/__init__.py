@@ -18,6 +18,7 @@ from ._worker.functions import current_task
 from ._worker.policy import StepPolicy
 from ._worker.sync_task import RunningTask
 from ._worker.waits import Ask, Child, First, Receive, Sleep
+from .clock import Clock, CrashProblem, CrashReport, CrashTestFailed
 from .errors import (
     ChildFailed,
     Conflict,
@@ -93,7 +94,11 @@ __all__ = [
     "ChildFailed",
     "ChildOptions",
     "Client",
+    "Clock",
     "Conflict",
+    "CrashProblem",
+    "CrashReport",
+    "CrashTestFailed",
     "Decision",
     "Document",
     "DocumentOptions",

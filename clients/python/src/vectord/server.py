@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import functools
 import json
 import os
 import shutil
@@ -17,6 +18,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from . import _forks
+from .clock import Clock
 
 STOP_SECONDS = 15.0  # the server needs at most 10
 LOG_LINES_KEPT = 50
@@ -69,6 +71,11 @@ class Server:
         self.url = self._wait()
         threading.Thread(target=self._read, daemon=True).start()
 
+    @functools.cached_property
+    def clock(self) -> Clock:
+        """Moves the time of a server with a manual clock, and runs crash tests on it."""
+        return Clock(self.url)
+
     def _wait(self) -> str:
         """Reads the log until it says where the server listens."""
         assert self.process.stderr is not None
@@ -93,6 +100,8 @@ class Server:
         """Stops the server. A temporary folder is deleted. In a forked child, it does nothing."""
         if _forks.process() != self._owner:
             return
+        if "clock" in vars(self):
+            self.clock.close()
         assert self.process.stdin is not None
         self.process.stdin.close()
         try:
@@ -125,7 +134,13 @@ def _disown() -> None:
 _forks.in_every_child(_disown)
 
 
-def local(path: str | os.PathLike[str] | None = None, *, port: int = 0, options: Sequence[str] = ()) -> Server:
+def local(
+    path: str | os.PathLike[str] | None = None,
+    *,
+    port: int = 0,
+    options: Sequence[str] = (),
+    manual_clock: bool = False,
+) -> Server:
     """Starts a private server and returns when it is ready.
 
         with vectord.local() as server:
@@ -133,6 +148,6 @@ def local(path: str | os.PathLike[str] | None = None, *, port: int = 0, options:
 
     It listens on a free port unless you give one, and keeps its data in `path` or, without one, in
     a temporary folder. It ends with this process, also if that crashes. `options` are those of
-    `vectord serve`.
+    `vectord serve`. With `manual_clock`, its time stands still until `server.clock` advances it.
     """
-    return Server(path, port, options)
+    return Server(path, port, [*options, "--manual-clock"] if manual_clock else options)
