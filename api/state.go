@@ -1,5 +1,7 @@
 package api
 
+import "cmp"
+
 // Limits of shared states.
 const (
 	MaxStateBytes    = 64 << 20
@@ -30,7 +32,7 @@ type State struct {
 	Version     uint64    `json:"version"` // version of the value, also used as its ETag; ascending over all states
 	UpdatedAt   Timestamp `json:"updated_at"`
 	ExpiresAt   Timestamp `json:"expires_at,omitempty"` // 0: never
-	Refs        int       `json:"refs"`                 // number of tasks that refer to it; it does not expire while there are durable ones
+	Refs        int       `json:"refs"`                 // number of unfinished tasks that refer to it; it does not expire while there are durable ones
 	StateOwner
 }
 
@@ -59,10 +61,14 @@ type StateWrite struct {
 	// It takes the task's lifetime too, unless it has TTLSeconds or anybody else writes it later. An
 	// existing state gets a new owner only from a Tenant without a TaskID. If it has another tenant,
 	// the error has CodeOtherTenant.
-	//
-	// In the function of a worker, the running task is the owner, unless Shared is true.
 	StateOwner
-	Shared bool
+	// AsTenant writes on behalf of a tenant, in place of an owner. A new state gets this tenant, and a
+	// shared one stays shared. If the state has another tenant, the error has CodeOtherTenant.
+	//
+	// In the function of a worker, a write without an owner has the task's tenant here, unless
+	// Shared is true.
+	AsTenant string
+	Shared   bool
 }
 
 // StateChange is one of several changes that take effect together.
@@ -104,8 +110,11 @@ func (w *StateWrite) Check() error {
 	if w.Shared && w.StateOwner != (StateOwner{}) {
 		return Errorf(KindUnprocessable, "shared: cannot be given together with tenant or task_id")
 	}
-	if w.Tenant != "" {
-		if err := CheckTenant(w.Tenant); err != nil {
+	if w.AsTenant != "" && (w.Shared || w.StateOwner != (StateOwner{})) {
+		return Errorf(KindUnprocessable, "as_tenant: cannot be given together with tenant, task_id or shared")
+	}
+	if tenant := cmp.Or(w.Tenant, w.AsTenant); tenant != "" {
+		if err := CheckTenant(tenant); err != nil {
 			return err
 		}
 	}

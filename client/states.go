@@ -60,6 +60,9 @@ func (c states) Put(ctx context.Context, key string, value []byte, w api.StateWr
 	if w.Tenant != "" {
 		query.Set("tenant", w.Tenant)
 	}
+	if w.AsTenant != "" {
+		query.Set("as_tenant", w.AsTenant)
+	}
 	if w.TaskID != (api.TaskID{}) {
 		query.Set("task_id", w.TaskID.String())
 	}

@@ -179,7 +179,8 @@ func TestStatesBelongToTheirTask(t *testing.T) {
 	defer h.close()
 	h.agent("a", 1, "q")
 	id := h.accepted("q", api.NewTask{FairnessKey: "acme"})
-	inFunction := reqctx.InFunction(t.Context(), id, "")
+	inFunction := reqctx.InFunction(t.Context(), id, "acme")
+	withTask := api.StateWrite{StateOwner: api.StateOwner{TaskID: id}}
 	put := func(ctx context.Context, key string, w api.StateWrite) {
 		t.Helper()
 		testutil.Must(t, testutil.ErrOf(h.s.States().Put(ctx, key, []byte("x"), w)))
@@ -193,23 +194,32 @@ func TestStatesBelongToTheirTask(t *testing.T) {
 
 	put(t.Context(), "earlier", api.StateWrite{})
 	for _, key := range []string{"earlier", "own", "referred"} {
+		put(inFunction, key, withTask)
+	}
+	put(inFunction, "own", withTask)
+	for _, key := range []string{"earlier", "plain", "plain"} {
 		put(inFunction, key, api.StateWrite{})
 	}
-	put(inFunction, "own", api.StateWrite{})
+	if _, err := h.s.States().Put(t.Context(), "plain", nil, api.StateWrite{AsTenant: "globex"}); api.CodeOf(err) != api.CodeOtherTenant {
+		t.Errorf("another tenant writes the state: %v", err)
+	}
+	if st, err := h.s.States().Get(t.Context(), "plain"); st.StateOwner != (api.StateOwner{Tenant: "acme"}) {
+		t.Errorf("the owner is %+v (%v), want only the tenant", st.StateOwner, err)
+	}
 	put(inFunction, "shared", api.StateWrite{Shared: true})
 	put(inFunction, "timed", api.StateWrite{TTLSeconds: api.MaxStateTTL})
 	h.reopen()
-	want("", "earlier: own:acme* referred:acme* shared: timed:acme")
-	want("acme", "own:acme* referred:acme* timed:acme")
+	want("", "earlier: own:acme* plain:acme referred:acme* shared: timed:acme")
+	want("acme", "own:acme* plain:acme referred:acme* timed:acme")
 
 	h.complete(h.lease("a", 1)[0])
 	user := h.accepted("other", api.NewTask{StateRefs: []string{"referred"}})
 	h.pass(2 * 86_400_000)
 	testutil.Must(t, h.sweeper.sweepTasks(t.Context()))
-	want("", "earlier: referred:acme shared: timed:acme")
+	want("", "earlier: plain:acme referred:acme shared: timed:acme")
 
 	testutil.Must(t, testutil.ErrOf(h.s.Tasks().Cancel(t.Context(), user)))
-	want("acme", "timed:acme")
+	want("acme", "plain:acme timed:acme")
 	sameRows(t, h.replay().rows(), h.rows())
 }
 
@@ -220,7 +230,7 @@ func TestManyStatesEndInSeveralCommands(t *testing.T) {
 		id := h.accepted("q", api.NewTask{})
 		h.complete(h.lease("a", 1)[0])
 		for i := range 500 {
-			testutil.Must(t, testutil.ErrOf(h.s.States().Put(reqctx.InFunction(t.Context(), id, ""), fmt.Sprint(i), nil, api.StateWrite{})))
+			testutil.Must(t, testutil.ErrOf(h.s.States().Put(t.Context(), fmt.Sprint(i), nil, api.StateWrite{StateOwner: api.StateOwner{TaskID: id}})))
 		}
 
 		h.limit(1000)

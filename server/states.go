@@ -49,7 +49,10 @@ func (a *statesAPI) putState(r *request, key string) error {
 		return err
 	}
 	w.TTLSeconds = int(ttl)
-	if w.Tenant, err = tenantInQuery(r); err != nil {
+	if w.Tenant, err = tenantInQuery(r, "tenant"); err != nil {
+		return err
+	}
+	if w.AsTenant, err = tenantInQuery(r, "as_tenant"); err != nil {
 		return err
 	}
 	if args := r.http.QueryArgs(); args.Has("task_id") {
@@ -75,15 +78,15 @@ func (a *statesAPI) putState(r *request, key string) error {
 	return r.versioned(state.Version, state, err)
 }
 
-// tenantInQuery returns the parameter tenant, or "" if there is none. An empty one is an error, so
-// that it never means all tenants.
-func tenantInQuery(r *request) (string, error) {
+// tenantInQuery returns the tenant in a parameter, or "" if there is none. An empty one is an
+// error, so that it never means all tenants.
+func tenantInQuery(r *request, name string) (string, error) {
 	args := r.http.QueryArgs()
-	if !args.Has("tenant") {
+	if !args.Has(name) {
 		return "", nil
 	}
 
-	tenant := string(args.Peek("tenant"))
+	tenant := string(args.Peek(name))
 	if err := api.CheckTenant(tenant); err != nil {
 		return "", rest.InQuery(err)
 	}
@@ -212,7 +215,7 @@ func (a *statesAPI) listStates(r *request) error {
 	default:
 		return api.Errorf(api.KindInvalid, "order: expected asc or desc, got %q", api.Excerpt(order))
 	}
-	tenant, err := tenantInQuery(r)
+	tenant, err := tenantInQuery(r, "tenant")
 	if err != nil {
 		return err
 	}

@@ -18,17 +18,25 @@ type functionKey struct{}
 // InFunction returns the context for a worker's function that works on a task.
 func InFunction(ctx context.Context, task api.TaskID, fairnessKey string) context.Context {
 	owner := api.StateOwner{TaskID: task}
-	if api.CheckTenant(fairnessKey) == nil { // the server may not know the task any more
+	if api.CheckTenant(fairnessKey) == nil {
 		owner.Tenant = fairnessKey
 	}
 	return context.WithValue(ctx, functionKey{}, owner)
 }
 
-// OwnedWrite returns a write of a state with the task of a worker's function as its owner, unless
-// the write decides that itself.
+// OwnedWrite returns a write of a state on behalf of the tenant of a worker's function, unless the
+// write decides that itself.
 func OwnedWrite(ctx context.Context, w api.StateWrite) api.StateWrite {
-	if owner, ok := ctx.Value(functionKey{}).(api.StateOwner); ok && !w.Shared && w.StateOwner == (api.StateOwner{}) {
-		w.StateOwner = owner
+	running, ok := ctx.Value(functionKey{}).(api.StateOwner)
+	if !ok || w.Shared || w.AsTenant != "" {
+		return w
+	}
+
+	switch w.StateOwner {
+	case api.StateOwner{}:
+		w.AsTenant = running.Tenant
+	case api.StateOwner{TaskID: running.TaskID}: // the server may not know the task any more
+		w.Tenant = running.Tenant
 	}
 	return w
 }

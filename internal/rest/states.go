@@ -55,6 +55,7 @@ type stateChange struct {
 	ContentType string      `json:"content_type,omitempty"`
 	TTLSeconds  int         `json:"ttl_seconds,omitempty"`
 	IfVersion   *uint64     `json:"if_version,omitempty"`
+	AsTenant    string      `json:"as_tenant,omitempty"`
 	api.StateOwner
 }
 
@@ -96,7 +97,7 @@ func StateWritesOf(changes []api.StateChange) StateWrites {
 	for i := range changes {
 		c := &changes[i]
 		states[i] = stateChange{Key: c.Key, Delete: c.Delete, ContentType: c.ContentType, TTLSeconds: c.TTLSeconds,
-			IfVersion: c.IfVersion, StateOwner: c.StateOwner}
+			IfVersion: c.IfVersion, StateOwner: c.StateOwner, AsTenant: c.AsTenant}
 		if !c.Delete {
 			states[i].Value = (*base64JSON)(&c.Value)
 			states[i].ContentType = cmp.Or(c.ContentType, api.DefaultContentType)
@@ -129,7 +130,7 @@ func (w *StateWrites) Changes() []api.StateChange {
 	for i, c := range *w.States {
 		changes[i] = api.StateChange{Key: c.Key, Delete: c.Delete,
 			StateWrite: api.StateWrite{ContentType: c.ContentType, TTLSeconds: c.TTLSeconds, IfVersion: c.IfVersion,
-				StateOwner: c.StateOwner}}
+				StateOwner: c.StateOwner, AsTenant: c.AsTenant}}
 		if c.Value != nil {
 			changes[i].Value = *c.Value
 		} else if c.Text != nil {

@@ -194,7 +194,9 @@ def test_state_of_a_forgotten_task(
 
     client.states.set(f"{queue}/one", 1)
     client.states.set_many({f"{queue}/many": 2})
-    assert [state.tenant for state in client.states.list(f"{queue}/")] == [tenant, tenant]
+    client.states.set(f"{queue}/with task", 3, owner=vectord.StateOwner(task_id=task.id))
+    owners = [(state.tenant, state.task_id) for state in client.states.list(f"{queue}/")]
+    assert owners == [(tenant, None), (tenant, None), (tenant, task.id)]
 
 
 def test_schedules(client: vectord.Client, queue: str) -> None:

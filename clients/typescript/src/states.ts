@@ -24,17 +24,21 @@ export interface SetStateOptions {
     /** After this time, the server deletes the state. */
     ttl?: Duration;
     /**
-     * In a worker's function, a new state belongs to the running task: it has the task's tenant, and
-     * expires with the task unless it has a `ttl`. For a state that everybody shares, give `{}`.
+     * In a worker's function, a new state gets the tenant of the running task. For a state that
+     * everybody shares, give `{}`. For one that expires with the task, give `{taskId: task.taskId}`.
      */
     owner?: {tenant?: string; taskId?: string};
 }
 
-/** Returns the running task as an owner. It names the tenant too, because the server may have forgotten the task. */
-function runningOwner(): {tenant?: string; taskId?: string} {
+/** Returns the parameters of a write that name its owner, by default the running task's tenant. */
+function ownerQuery(owner: SetStateOptions['owner']): {tenant?: string; task_id?: string; as_tenant?: string} {
     const task = currentScope()?.task;
-    const isTenant = task && /^[^/]+$/.test(task.fairnessKey);
-    return {tenant: isTenant ? task.fairnessKey : undefined, taskId: task?.taskId};
+    const running = task && /^[^/]+$/.test(task.fairnessKey) ? task.fairnessKey : undefined;
+    if (!owner) return {as_tenant: running};
+
+    // The server may no longer know the task, and the state must still get its tenant.
+    const namesRunning = task !== undefined && owner.taskId === task.taskId;
+    return {tenant: owner.tenant ?? (namesRunning ? running : undefined), task_id: owner.taskId};
 }
 
 /** Values that tasks and programs share. `client.states` has them. */
@@ -71,10 +75,9 @@ export class States {
         if (typeof value === 'string' && /\p{Surrogate}/u.test(value)) throw invalid('the text has half of a surrogate pair, which UTF-8 cannot hold');
         const asItIs = typeof value === 'string' || value instanceof Uint8Array;
         const type = typeof value === 'string' ? 'text/plain; charset=utf-8' : asItIs ? 'application/octet-stream' : 'application/json';
-        const {tenant, taskId} = owner ?? runningOwner();
         const state = await this.transport.exchange<State>('PUT', pathOf('states', key), {
             headers: {...conditionOf(version), 'Content-Type': type},
-            query: {ttl_seconds: ttl === undefined ? undefined : toSeconds(ttl), tenant, task_id: taskId},
+            query: {ttl_seconds: ttl === undefined ? undefined : toSeconds(ttl), ...ownerQuery(owner)},
             content: asItIs ? value : stringify(value),
             repeatable: version === undefined, // a second attempt would find the version that the first one wrote
         });

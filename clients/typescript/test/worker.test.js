@@ -50,10 +50,11 @@ test('a failed task is tried again', async (t) => {
     await assert.rejects(client.tasks.result(await client.tasks.submit('shaky', 1, {type: 'circle'})), {code: 'invalid_result'});
 });
 
-test('states belong to the task that writes them', async (t) => {
+test('states get the tenant of their task, and its lifetime only on request', async (t) => {
     const worker = workerFor('owned');
-    worker.task('note', async () => {
-        await client.states.set('owned/draft', 1);
+    worker.task('note', async (_, task) => {
+        await client.states.set('owned/draft', 1, {owner: {taskId: task.taskId}});
+        await client.states.set('owned/plain', 1);
         await client.states.set('owned/shared', 2, {owner: {}});
     });
     startWorker(t, worker);
@@ -61,7 +62,7 @@ test('states belong to the task that writes them', async (t) => {
     await client.tasks.result(id);
 
     const states = await Array.fromAsync(client.states.list('owned/'));
-    assert.deepEqual(states.map((state) => [state.tenant, state.taskId]), [['acme', id], [undefined, undefined]]);
+    assert.deepEqual(states.map((state) => [state.tenant, state.taskId]), [['acme', id], ['acme', undefined], [undefined, undefined]]);
 });
 
 test('a function asks people', async (t) => {

@@ -40,6 +40,9 @@ func NewClient(x *States, propose func(context.Context, []byte) (any, error), wr
 func (c *Client) command(key string, value []byte, w api.StateWrite) (commands.PutState, error) {
 	put := commands.PutState{Key: key, ContentType: w.ContentType, TTLMillis: int64(w.TTLSeconds) * 1000, IfVersion: w.IfVersion,
 		Owner: w.StateOwner, Value: value}
+	if w.AsTenant != "" {
+		put.Owner = api.StateOwner{Tenant: w.AsTenant, TaskID: noTask}
+	}
 	if w.TaskID == (api.TaskID{}) {
 		return put, nil
 	}

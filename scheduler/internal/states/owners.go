@@ -1,6 +1,8 @@
 package states
 
 import (
+	"bytes"
+
 	"github.com/tidwall/btree"
 
 	"github.com/vectord/vectord/api"
@@ -9,6 +11,19 @@ import (
 )
 
 // This file finds the states of a tenant or of a task.
+
+// noTask is the writer in a command for api.StateWrite.AsTenant. Such a write follows the rules for
+// a task's write, but this task never ends. So the first release applies the command correctly.
+// Rows may have the id, but clients never see it.
+var noTask = api.TaskID(bytes.Repeat([]byte{0xff}, len(api.TaskID{})))
+
+// shown returns an owner as clients see it.
+func shown(o api.StateOwner) api.StateOwner {
+	if o.TaskID == noTask {
+		return api.StateOwner{Tenant: o.Tenant}
+	}
+	return o
+}
 
 // groups has the states of each owner, by their keys. The zero owner has none.
 type groups[K comparable] map[K]*btree.Map[string, *state]
@@ -48,7 +63,9 @@ func (g groups[K]) remove(owner K, st *state) {
 func (x *States) add(st *state) {
 	x.byKey.Set(st.Key, st)
 	x.ofTenant.add(st.Tenant, st)
-	x.ofTask.add(st.TaskID, st)
+	if st.TaskID != noTask {
+		x.ofTask.add(st.TaskID, st)
+	}
 }
 
 // disown removes a state from the lists of its owner.
@@ -124,7 +141,7 @@ func (x *States) EndWith(b *storage.Batch, task api.TaskID, now int64, exhausted
 		}
 
 		_, st, _ := x.ofTask[task].Min()
-		if x.refs[st.Key].durable == 0 {
+		if !x.needed(st.Key) {
 			x.remove(b, st)
 			continue
 		}

@@ -116,7 +116,7 @@ func (x *States) readOne(ctx context.Context, rows storage.Reader, key string, n
 
 	x.mu.Lock()
 	expired := x.gone(&st, now)
-	st.Refs = x.refs[key].all()
+	st.Refs, st.StateOwner = x.refs[key].all(), shown(st.StateOwner)
 	if latest, ok := x.byKey.Get(key); ok && latest.Version == st.Version {
 		st.Value = latest.Value
 	}

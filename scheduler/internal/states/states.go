@@ -42,6 +42,7 @@ type States struct {
 	ofTenant groups[string]
 	ofTask   groups[api.TaskID]
 	refs     map[string]references // by key; the state may be deleted and created again meanwhile
+	retained map[string]int        // by key, the dead letters that refer to it
 	cached   int                   // bytes of values in memory
 	more     chan struct{}         // closed when a state has changed; nil: nobody waits
 	follow   Follower              // nil: nobody follows the reserved states
@@ -67,7 +68,7 @@ type state struct {
 // Open loads the states of a store. Waiting calls end when the context stop is done. The memory
 // limit of the process is in bytes; 0: none.
 func Open(stop context.Context, store *storage.Store, now func() int64, memoryLimit int64) (*States, error) {
-	x := &States{store: store, now: now, stop: stop, room: memoryMax, refs: map[string]references{}}
+	x := &States{store: store, now: now, stop: stop, room: memoryMax, refs: map[string]references{}, retained: map[string]int{}}
 	if memoryLimit > 0 {
 		x.room = int(min(memoryLimit/memoryShare, memoryMax))
 	}
@@ -89,11 +90,27 @@ func (x *States) Size() (states, cachedBytes int) {
 	return x.byKey.Len(), x.cached
 }
 
-// gone reports whether a state has expired. A state does not expire while a durable task refers to
-// it. Tasks that are only in memory do not count, because all replicas must agree on what has
-// expired.
+// gone reports whether a state has expired. A state does not expire while it is needed.
 func (x *States) gone(st *state, now int64) bool {
-	return st.ExpiresAt != 0 && int64(st.ExpiresAt) <= now && x.refs[st.Key].durable == 0
+	return st.ExpiresAt != 0 && int64(st.ExpiresAt) <= now && !x.needed(st.Key)
+}
+
+// needed reports whether an unfinished task or a dead letter refers to a state. Tasks that are only
+// in memory do not count, because all replicas must agree on the expired states.
+func (x *States) needed(key string) bool { return x.refs[key].durable > 0 || x.retained[key] > 0 }
+
+// Retain changes the number of dead letters that refer to some states. They keep the states from
+// expiring, but not their values in memory.
+func (x *States) Retain(keys []string, change int) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	for _, key := range keys {
+		x.retained[key] += change
+		if x.retained[key] == 0 {
+			delete(x.retained, key)
+		}
+	}
 }
 
 func (x *States) get(key string, now int64) *state {
@@ -365,6 +382,7 @@ func (x *States) Expired(now int64, limit int) (keys []string) {
 func (x *States) public(st *state) api.State {
 	p := st.State
 	p.Refs = x.refs[st.Key].all()
+	p.StateOwner = shown(p.StateOwner)
 	return p
 }
 

@@ -84,9 +84,9 @@ class AsyncStates:
         write succeeds only if the state still has it, and otherwise raises Conflict; 0 means that
         there must be no such state yet. After `ttl` the server deletes the state.
 
-        In a worker's function, a new state belongs to the running task: it has the task's tenant,
-        and expires with the task unless it has a `ttl`. For a state that everybody shares, give
-        `owner=StateOwner()`.
+        In a worker's function, a new state gets the tenant of the running task. For a state that
+        everybody shares, give `owner=StateOwner()`. For one that expires with the task, give
+        `owner=StateOwner(task_id=task.id)`.
         """
         kind, content = encode_value(value)
         query = _owner_fields(owner)
@@ -174,10 +174,10 @@ class AsyncStates:
 
 
 def _owner_fields(owner: models.StateOwner | None) -> dict[str, Any]:
-    """Returns the fields of a write that name its owner, by default the running task."""
+    """Returns the fields of a write that name its owner, by default the running task's tenant."""
     task = _scope.task()
     if owner is None:
-        owner = models.StateOwner(task_id=task.id if task else None)
+        return {"as_tenant": task.fairness_key} if task and _scope.is_tenant(task.fairness_key) else {}
     fields: dict[str, Any] = msgspec.to_builtins(owner)
 
     # The server may no longer know the task, and the state must still get its tenant.
