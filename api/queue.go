@@ -1,6 +1,9 @@
 package api
 
-import "strings"
+import (
+	"cmp"
+	"strings"
+)
 
 // QueueConfig is the configuration of a queue. A field that is zero does not get a default. To set
 // only some of the fields, start with DefaultQueueConfig.
@@ -11,7 +14,7 @@ type QueueConfig struct {
 	LeaseSeconds             int        `json:"lease_seconds"`
 	MaxAttempts              int        `json:"max_attempts"`
 	Backoff                  Backoff    `json:"backoff"`
-	ResultTTLSeconds         int        `json:"result_ttl_seconds"` // how long a terminal task is kept
+	ResultTTLSeconds         int        `json:"result_ttl_seconds"` // how long a settled task is kept after its end
 	IdempotencyWindowSeconds int        `json:"idempotency_window_seconds"`
 	AgingSeconds             int        `json:"aging_seconds"` // waiting time that raises the priority by 1; 0: none
 	CancelGraceSeconds       int        `json:"cancel_grace_seconds"`
@@ -21,6 +24,9 @@ type QueueConfig struct {
 	Fairness                 Fairness   `json:"fairness"`
 	Routing                  Routing    `json:"routing"`
 	Durability               Durability `json:"durability"`
+	// MaxDeadLetterBytes bounds the dead letters, with the tasks that they keep from expiring. Beyond
+	// it, the tenants with the most lose their oldest ones. 0: DefaultDeadLetterBytes.
+	MaxDeadLetterBytes int64 `json:"max_dead_letter_bytes,omitzero"`
 	// TagFlag names a feature flag that chooses one more tag for each task: the value of the
 	// variant, if that is a text. The subject is the id of the task's run, and the attribute "type" is
 	// the task's type. A tag that no active agent has is ignored. "": none.
@@ -30,6 +36,17 @@ type QueueConfig struct {
 	// IndexFields are paths such as payload.user, metadata.run or fairness_key. Filters that match one
 	// value of such a field do not examine other tasks.
 	IndexFields []string `json:"index_fields,omitempty"`
+}
+
+// DefaultDeadLetterBytes is the default of QueueConfig.MaxDeadLetterBytes.
+const DefaultDeadLetterBytes = 1 << 30
+
+// maxDeadLetterBytes is the highest limit on dead letters.
+const maxDeadLetterBytes = 1 << 50
+
+// DeadLetterLimit returns MaxDeadLetterBytes, or its default.
+func (c *QueueConfig) DeadLetterLimit() int64 {
+	return cmp.Or(c.MaxDeadLetterBytes, DefaultDeadLetterBytes)
 }
 
 // Halted reports whether the queue leases no tasks at all.
@@ -83,6 +100,12 @@ func (c *QueueConfig) Check() error {
 		rangeCheck{"routing.vector_size", c.Routing.VectorSize, 0, MaxDimension},
 	)
 	if err != nil {
+		return err
+	}
+	if err := checkDeadLetterBytes("max_dead_letter_bytes", c.MaxDeadLetterBytes); err != nil {
+		return err
+	}
+	if err := checkDeadLetterBytes("fairness.max_dead_letter_bytes_per_key", c.Fairness.MaxDeadLetterBytesPerKey); err != nil {
 		return err
 	}
 	if err := c.Backoff.check(); err != nil {
@@ -178,6 +201,13 @@ func (r *Routing) check() error {
 		"routing.fallback: value %.80q invalid, must be wait, any, reject, queue:NAME or agent:ID", r.Fallback)
 }
 
+func checkDeadLetterBytes(field string, bytes int64) error {
+	if bytes < 0 || bytes > maxDeadLetterBytes {
+		return Errorf(KindUnprocessable, "%s: value %d invalid, must be from 0 to %d", field, bytes, int64(maxDeadLetterBytes))
+	}
+	return nil
+}
+
 func checkMillis(field string, ms int64) error {
 	if ms < 0 || ms > MaxBackoffMillis {
 		return Errorf(KindUnprocessable, "%s: value %d invalid, must be from 0 to %d", field, ms, MaxBackoffMillis)
@@ -259,13 +289,16 @@ func MatchesStep(pattern, name string) bool {
 		anyStart && anyEnd && strings.Contains(name, part)
 }
 
-// Fairness limits the leases of each fairness key.
+// Fairness has the limits for each fairness key.
 type Fairness struct {
 	MaxInFlightPerKey int `json:"max_in_flight_per_key,omitzero"` // 0: no limit
 	// MaxRunsPerKey limits the tasks that have begun and not ended, also while they wait. Called
 	// children and tasks without a key do not count. 0: no limit.
 	MaxRunsPerKey   int       `json:"max_runs_per_key,omitzero"`
 	RateLimitPerKey RateLimit `json:"rate_limit_per_key"`
+	// MaxDeadLetterBytesPerKey is like QueueConfig.MaxDeadLetterBytes. Tasks without a key do not
+	// count. 0: no limit but the queue's.
+	MaxDeadLetterBytesPerKey int64 `json:"max_dead_letter_bytes_per_key,omitzero"`
 }
 
 // RoutingPolicy says how to choose among the agents that may get a task.
@@ -309,6 +342,11 @@ type QueueInfo struct {
 	// Stalled says why one of the oldest tasks waits, if it will wait until somebody acts. For
 	// example, its agent may be gone. Empty: there is no such task.
 	Stalled string `json:"stalled,omitempty"`
+	// DeadLetterBytes is the size of the dead letters, with the tasks that only they keep.
+	DeadLetterBytes int64 `json:"dead_letter_bytes,omitzero"`
+	// DeadLetterWarning says that dead letters are near a limit, and from when on some may be
+	// dropped. Empty: they are not.
+	DeadLetterWarning string `json:"dead_letter_warning,omitempty"`
 	// LearningLimit says which limit of its examples the queue has reached. Empty: none.
 	LearningLimit string         `json:"learning_limit,omitempty"`
 	Versions      []QueueVersion `json:"versions,omitempty"` // of its agents and unfinished tasks, sorted by name

@@ -37,6 +37,22 @@ func (p *QueuePatch) Check() error {
 	return nil
 }
 
+// LimitsDeadLetters reports whether the patch names a limit on dead letters, even as null.
+func (p *QueuePatch) LimitsDeadLetters() bool {
+	if c := p.Initial; c != nil && (c.MaxDeadLetterBytes != 0 || c.Fairness.MaxDeadLetterBytesPerKey != 0) {
+		return true
+	}
+
+	var named struct {
+		OfQueue  jsontext.Value `json:"max_dead_letter_bytes"`
+		Fairness struct {
+			PerKey jsontext.Value `json:"max_dead_letter_bytes_per_key"`
+		} `json:"fairness"`
+	}
+	_ = jsonv2.Unmarshal(p.Settings, &named) // Apply refuses malformed settings
+	return len(named.OfQueue)+len(named.Fairness.PerKey) > 0
+}
+
 // Apply returns the configuration that the patch gives a queue, or an error if that is not valid.
 // present is nil for a missing queue, and then p.Initial must be set.
 func (p *QueuePatch) Apply(present *QueueConfig) (QueueConfig, error) {
@@ -95,7 +111,8 @@ func (c *QueueConfig) nulls() jsonv2.Options {
 
 		switch field {
 		case rate, &rate.PerSecond, &rate.Steps, keyRate, &keyRate.PerSecond, &keyRate.Steps,
-			&c.Fairness, &c.Fairness.MaxInFlightPerKey, &c.Fairness.MaxRunsPerKey, &c.TagFlag, &c.IndexFields:
+			&c.Fairness, &c.Fairness.MaxInFlightPerKey, &c.Fairness.MaxRunsPerKey, &c.TagFlag, &c.IndexFields,
+			&c.MaxDeadLetterBytes, &c.Fairness.MaxDeadLetterBytesPerKey:
 			return errors.ErrUnsupported // the decoder stores the zero value
 		case &c.MaxInFlight:
 			c.MaxInFlight = MaxQueueTasks

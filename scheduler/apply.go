@@ -21,8 +21,8 @@ type tx struct {
 	write   WritePoints
 	blank   []*task // allocated before the lock was taken, see newTask
 	loadErr error   // see load
-	// ending is the task whose completion is being checked. Its idempotency key counts as if the
-	// task had ended already, because its follow-up tasks are submitted after its end.
+	// ending is the task whose follow-up tasks are being checked or submitted. They may take over its
+	// idempotency key; see lookUpKey.
 	ending api.TaskID
 
 	// See bounds.go.
@@ -191,6 +191,10 @@ func (x *tx) apply(kind commands.Kind, body []byte) (value any, refusal, err err
 		})
 	case commands.CommandIndex:
 		value, refusal, err = decoded(body, x.indexSome)
+	case commands.CommandBoundLetters:
+		value, refusal, err = decoded(body, x.boundLetters)
+	case commands.CommandAdoptLetters:
+		err = x.adoptMore()
 	default:
 		err = fmt.Errorf("command of the scheduler of unknown kind %d: a newer vectord wrote it", kind)
 	}

@@ -111,6 +111,7 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.Tasks().Cancel(background, leased[1].ID))
 	step(s.Tasks().Cancel(background, leased[0].ID))
 	step(s.Tasks().CancelRun(background, leased[2].ID))
+	call(3, api.TaskCall{Kind: api.CallHeartbeat, Steps: []api.NewStep{returned("s", "1")}})
 	call(3, api.TaskCall{Kind: api.CallComplete})
 	moved := h.export(leased[0].ID)
 	moved[0].Task.ID[15]++
@@ -133,6 +134,8 @@ func TestEveryCommandIsReplayed(t *testing.T) {
 	step(s.States().Delete(background, "k", nil))
 	step(s.propose(background, []byte{byte(commands.CommandElected)}))
 	step(s.propose(background, commands.EncodeJSON(commands.CommandIndex, commands.Index{Queue: "q"})))
+	step(s.propose(background, commands.EncodeJSON(commands.CommandBoundLetters, commands.BoundLetters{Queue: 1, Warn: true})))
+	step(s.propose(background, []byte{byte(commands.CommandAdoptLetters)}))
 	h.pass(365 * 24 * 3_600_000)
 	step(s.propose(background, commands.EncodeJSON(commands.CommandPurge, commands.Purge{Tasks: []api.TaskID{leased[3].ID}})))
 	step(nil, s.Queues().Delete(background, "q", true))

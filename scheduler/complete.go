@@ -343,6 +343,9 @@ func (x *tx) complete(t *task, c *commands.Call) (api.CallOutcome, error) {
 	if err := x.end(t, api.TaskCompleted, nil); err != nil {
 		return api.CallOutcome{}, err
 	}
+	x.ending = t.id
+	defer func() { x.ending = api.TaskID{} }()
+
 	out := api.CallOutcome{Status: t.Status}
 	for i := range c.Submits {
 		followUps, refusal, err := x.submitChecked(&c.Submits[i])

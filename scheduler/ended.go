@@ -9,8 +9,7 @@ import (
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 )
 
-// This file is about ended tasks: how they are indexed, and when they expire.
-// Readers hide a task as soon as it has expired. The sweep deletes it some seconds later.
+// This file indexes ended tasks, and counts which of them the unfinished tasks need.
 
 // children counts the unfinished tasks that depend on a task. Only the durable ones are the same on
 // every replica.
@@ -52,14 +51,6 @@ func (s *state) needOne(id api.TaskID, by *task, change int32) {
 	}
 }
 
-// expiredBy returns the time up to which a task must have ended to have expired now.
-func (q *queue) expiredBy(now int64) int64 { return now - int64(q.config.ResultTTLSeconds)*1000 }
-
-// expired reports whether a task is no longer kept, although it may not be deleted yet.
-func (s *state) expired(t *task, now int64) bool {
-	return t.Status.Terminal() && t.Updated <= t.queue.expiredBy(now) && s.needed[t.id].all == 0
-}
-
 // deletedKeptSeconds is how long the tasks of a deleted queue are kept after their end. Clients
 // that wait for a task need some time to learn why it has failed.
 const deletedKeptSeconds = 60
@@ -89,16 +80,22 @@ func (x *tx) list(t *task) (err error) {
 	terms := taskindex.WithType(t.terms, t.new.Type)
 	if x.terms += len(terms); x.terms > taskindex.CommandTermsMax && len(terms) > 0 {
 		terms = nil
-		if !slices.Equal(q.unindexed, commands.QueueKey(q.id)) {
-			q.unindexed = commands.QueueKey(q.id)
-			err = x.saveQueue(q)
-		}
+		err = x.indexAgain(q)
 	}
 	l.Put(x.batch, taskindex.Entry{ID: t.id, Ended: t.Updated}, terms)
 	return err
 }
 
-// unlist is the reverse of list.
+// indexAgain makes the sweep index all ended tasks of a queue.
+func (x *tx) indexAgain(q *queue) error {
+	if slices.Equal(q.unindexed, commands.QueueKey(q.id)) {
+		return nil
+	}
+	q.unindexed = commands.QueueKey(q.id)
+	return x.saveQueue(q)
+}
+
+// unlist is the reverse of list. The caller has called leave.
 func (x *tx) unlist(q *queue, id api.TaskID, status api.TaskStatus, n *api.NewTask) {
 	terms := taskindex.FieldTerms(q.config.IndexFields, n)
 	taskindex.List{Queue: q.id, Status: status}.Delete(x.batch, id, taskindex.WithType(terms, n.Type))

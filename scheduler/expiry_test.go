@@ -37,23 +37,23 @@ func TestExpiredTasksAreHidden(t *testing.T) {
 	for _, durability := range durabilities {
 		h := newHarness(t)
 		h.queue("q", func(c *api.QueueConfig) { c.Durability = durability })
-		id := h.accepted("q", api.NewTask{Type: "t", Deadline: api.Timestamp(h.now + 1)})
-		h.accepted("q", api.NewTask{Type: "t", Deadline: api.Timestamp(h.now + 2)})
-		h.pass(1)
-		h.pass(1)
+		var ids []api.TaskID
+		for range 2 {
+			ids = append(ids, h.accepted("q", api.NewTask{Type: "t"}))
+			h.pass(1)
+			_, err := h.s.Tasks().Cancel(background, ids[len(ids)-1])
+			h.must(err)
+		}
 		h.queue("q", func(c *api.QueueConfig) { c.Durability, c.ResultTTLSeconds = durability, 1 })
 		h.now += 998
-		h.wantKept(api.TaskFailed, 2)
+		h.wantKept(api.TaskCancelled, 2)
 		h.now++
-		h.wantKept(api.TaskFailed, 1)
-		if _, err := h.s.Tasks().Get(background, id); api.CodeOf(err) != api.CodeTaskNotFound {
+		h.wantKept(api.TaskCancelled, 1)
+		if _, err := h.s.Tasks().Get(background, ids[0]); api.CodeOf(err) != api.CodeTaskNotFound {
 			t.Errorf("%s: an expired task is read: %v", durability, err)
 		}
-		if n, err := h.s.Tasks().Redrive(background, "q", []api.TaskID{id}); n != 0 || err != nil {
-			t.Errorf("%s: %d expired tasks are redriven: %v", durability, n, err)
-		}
 		h.must(h.sweeper.sweepTasks(background))
-		h.wantKept(api.TaskFailed, 1)
+		h.wantKept(api.TaskCancelled, 1)
 		if n := h.s.state.queues["q"].endedTasks(); n != 1 {
 			t.Errorf("%s: the sweep has left %d tasks", durability, n)
 		}

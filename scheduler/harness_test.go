@@ -11,6 +11,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/storage"
 	"github.com/vectord/vectord/storage/storagetest"
@@ -39,7 +40,9 @@ type harness struct {
 
 	memoryLimit int64 // for the next start
 	bounds      bounds
-	largest     int // the most bytes that an entry has read and written
+	version     uint32                                          // of the log; 0: the newest
+	owed        func(string, api.EndedTask, api.Timestamp) bool // for the next start
+	largest     int                                             // the most bytes that an entry has read and written
 }
 
 // epoch is the start time of the test's clock.
@@ -67,7 +70,9 @@ func (h *harness) openIn(dir string) {
 	if err != nil {
 		h.t.Fatalf("open the store: %v", err)
 	}
-	if h.s, err = Open(h.store, Options{Now: func() int64 { return h.now }, Logger: quiet, MemoryLimit: h.memoryLimit}); err != nil {
+	o := Options{Now: func() int64 { return h.now }, Logger: quiet, MemoryLimit: h.memoryLimit, Owed: h.owed,
+		Version: func() uint32 { return cmp.Or(h.version, logversion.Newest) }}
+	if h.s, err = Open(h.store, o); err != nil {
 		h.t.Fatalf("open the scheduler: %v", err)
 	}
 	h.s.log, h.s.state.bounds = h, cmp.Or(h.bounds, defaultBounds)
@@ -277,6 +282,7 @@ func (h *harness) replay() *harness {
 	other := newHarness(h.t)
 	other.bounds, other.s.state.bounds = h.bounds, h.s.state.bounds
 	other.memoryLimit, other.s.state.wholeBytes = noMemory, 0
+	other.version, other.owed, other.s.state.owed = h.version, h.owed, h.s.state.owed
 	restarts := 0
 	for _, e := range h.log {
 		other.now = e.Time

@@ -10,7 +10,7 @@ import (
 )
 
 // TestSubmitsItselfAgain completes a task that submits itself again under the same idempotency key.
-// The key is free once the task has ended, so the new task is checked like any other.
+// The queue has no window, so the new task is checked like any other.
 func TestSubmitsItselfAgain(t *testing.T) {
 	h := newHarness(t)
 	h.queue("q", func(c *api.QueueConfig) { c.IdempotencyWindowSeconds = 0 })

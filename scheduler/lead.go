@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"context"
+	"time"
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/service"
@@ -39,7 +40,8 @@ func (s *Scheduler) beginLeadership() *leadership {
 	l := &leadership{
 		driver: &driver{state: s.state, log: s.log, proposer: s, now: s.now, logger: s.o.Logger,
 			elected: make(chan struct{}), wake: newWakeup()},
-		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger},
+		sweeper: &sweeper{state: s.state, propose: s.propose, now: s.now, logger: s.o.Logger,
+			dropsLogged: map[uint32]time.Time{}},
 	}
 	l.services = service.NewGroup(s.stop, s.o.Logger)
 	l.stop = l.services.Context()

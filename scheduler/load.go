@@ -35,6 +35,7 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 		ending:       map[api.TaskID]*task{},
 		footprint:    footprint{shared: map[string]*sharing{}, histories: map[string]*history{}},
 		unlisted:     map[api.TaskID]bool{},
+		newlyHeld:    map[api.TaskID]bool{},
 	}
 	s.events = newEventLog(&s.Mutex)
 	s.volatile.init(now)
@@ -54,6 +55,9 @@ func openState(o stateOptions, now int64, jump clock.Jump) (*state, error) {
 	}
 	for _, a := range s.agents {
 		a.seen(now) // it could not send heartbeats while the server was down
+	}
+	if err := s.loadLetters(); err != nil {
+		return nil, err
 	}
 	return s, s.loadTasks()
 }

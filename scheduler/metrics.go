@@ -28,7 +28,9 @@ func (s *Scheduler) gauges() gauges {
 	g, now := gauges{agents: map[api.AgentStatus]int{}}, s.now()
 	for _, q := range s.state.queues {
 		if len(g.queues) < gaugedQueuesMax {
-			g.queues = append(g.queues, queueGauges{name: q.name, counts: q.counts, oldestMillis: s.oldestMillis(q, now)})
+			usage, _ := q.letterUsage(s.state.store.Reader) // the sweeper logs the error
+			g.queues = append(g.queues, queueGauges{name: q.name, counts: q.counts, oldestMillis: s.oldestMillis(q, now),
+				letters: usage})
 		}
 	}
 	for _, a := range s.state.agents {
@@ -51,7 +53,9 @@ type metrics struct {
 	messages   *prometheus.CounterVec
 	// leasesExpired counts attempts whose agent did not extend its lease.
 	leasesExpired prometheus.Counter
-	activity      Activity // only the totals
+	// lettersDropped counts dead letters that have exceeded a limit.
+	lettersDropped prometheus.Counter
+	activity       Activity // only the totals
 }
 
 // Activity says how busy a scheduler is.
@@ -65,6 +69,8 @@ var (
 		"Tasks that are not terminal.", []string{"queue", "status"}, nil)
 	queueDeadLetters = prometheus.NewDesc("vectord_queue_dead_letters",
 		"Failed tasks that can be queued again.", []string{"queue"}, nil)
+	queueLetterShare = prometheus.NewDesc("vectord_queue_dead_letters_fill_ratio",
+		"Share of their limit that the dead letters of a queue or of its fullest tenant take.", []string{"queue"}, nil)
 	queueOldest = prometheus.NewDesc("vectord_queue_oldest_seconds",
 		"How long the oldest queued task has waited for an agent.", []string{"queue"}, nil)
 	agentCount = prometheus.NewDesc("vectord_agents", "Registered agents.", []string{"status"}, nil)
@@ -98,6 +104,8 @@ func newMetrics() *metrics {
 			[]string{"outcome"}),
 		leasesExpired: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_leases_expired_total",
 			Help: "Leases that ended because the agent did not extend them."}),
+		lettersDropped: prometheus.NewCounter(prometheus.CounterOpts{Name: "vectord_dead_letters_dropped_total",
+			Help: "Dead letters that were left to expire because they exceeded a limit."}),
 	}
 	m.completed = m.terminal.WithLabelValues(api.TaskCompleted.String(), "")
 	return m
@@ -106,7 +114,7 @@ func newMetrics() *metrics {
 // register registers the metrics, unless r is nil. Each scrape calls read.
 func (m *metrics) register(r prometheus.Registerer, read func() gauges) {
 	if r != nil {
-		r.MustRegister(m.submitted, m.terminal, m.assignment, m.messages, m.leasesExpired, gaugeCollector(read))
+		r.MustRegister(m.submitted, m.terminal, m.assignment, m.messages, m.leasesExpired, m.lettersDropped, gaugeCollector(read))
 	}
 }
 
@@ -177,6 +185,7 @@ type queueGauges struct {
 	name         string
 	counts       counts
 	oldestMillis int64
+	letters      letterUsage
 }
 
 // gaugeCollector exports the gauges that it returns.
@@ -185,7 +194,8 @@ type gaugeCollector func() gauges
 // Describe implements prometheus.Collector.
 func (gaugeCollector) Describe(descs chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		queueTasks, queueDeadLetters, queueOldest, agentCount, stateCount, stateBytes, overbooked, messageCount, messageBytes, messageAge} {
+		queueTasks, queueDeadLetters, queueLetterShare, queueOldest, agentCount, stateCount, stateBytes, overbooked,
+		messageCount, messageBytes, messageAge} {
 		descs <- d
 	}
 }
@@ -201,6 +211,8 @@ func (c gaugeCollector) Collect(values chan<- prometheus.Metric) {
 			gauge(queueTasks, q.counts[status], q.name, status.String())
 		}
 		gauge(queueDeadLetters, q.counts[api.TaskFailed], q.name)
+		share, _ := q.letters.share()
+		values <- prometheus.MustNewConstMetric(queueLetterShare, prometheus.GaugeValue, share, q.name)
 		gauge(queueOldest, int(q.oldestMillis/1000), q.name)
 	}
 	for _, status := range []api.AgentStatus{api.AgentActive, api.AgentDraining, api.AgentOffline} {

@@ -74,7 +74,6 @@ func (m *modelTask) due() int64 {
 type modelKey struct {
 	task    *modelTask
 	payload string
-	time    int64
 }
 
 // schedulerModel applies the same operations to a scheduler and to a simple list of tasks.
@@ -229,7 +228,7 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 	}
 	n.Priority = &c.priority
 	out := m.submit("q", n)
-	if k, ok := m.keys[n.IdempotencyKey]; ok && (m.now-k.time <= modelWindow || !k.task.status.Terminal()) {
+	if k, ok := m.keys[n.IdempotencyKey]; ok { // no task expires in this test
 		if k.payload != string(n.Payload) {
 			if api.CodeOf(out.Err) != api.CodeKeyReused {
 				t.Fatalf("a key was used for another task: %+v", out)
@@ -263,7 +262,7 @@ func (m *schedulerModel) submitOne(t *rapid.T) {
 	c.id = out.TaskID
 	m.tasks = append(m.tasks, c)
 	if n.IdempotencyKey != "" {
-		m.keys[n.IdempotencyKey] = modelKey{c, string(n.Payload), m.now}
+		m.keys[n.IdempotencyKey] = modelKey{c, string(n.Payload)}
 	}
 	if !c.stubborn && slices.ContainsFunc(c.parents, func(p *modelTask) bool {
 		return p.status.Terminal() && p.status != api.TaskCompleted

@@ -13,6 +13,7 @@ import (
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/outbox"
 	"github.com/vectord/vectord/scheduler/internal/states"
@@ -36,7 +37,8 @@ func newMachine(t *testing.T) *machine {
 	store, err := storage.Open(storage.Options{Dir: "data", FS: storagetest.NewCrashFS(nil), Logger: quiet})
 	m.must(err)
 	t.Cleanup(func() { m.must(store.Close()) })
-	o := stateOptions{store: store, metrics: newMetrics(), logger: quiet}
+	o := stateOptions{store: store, metrics: newMetrics(), logger: quiet, version: func() uint32 { return logversion.Newest },
+		owed: func(string, api.EndedTask, api.Timestamp) bool { return false }}
 	o.shared, err = states.Open(t.Context(), store, m.now, 0)
 	m.must(err)
 	o.outbox, err = outbox.Open(store, outbox.Options{})

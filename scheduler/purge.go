@@ -55,8 +55,9 @@ func (s *Scheduler) unswept(now int64) (left bool, err error) {
 	for i := 0; i < len(lists) && !left && err == nil; i++ {
 		l := &lists[i]
 		err = l.Scan(s.state.store.Reader, taskindex.SubmittedBy(l.ExpiredBy), func(e taskindex.Entry) (bool, error) {
-			left = s.state.gone(l, e)
-			return !left, nil
+			gone, err := s.state.gone(l, e, now)
+			left = gone
+			return !left, err
 		})
 	}
 	return left, err
@@ -83,12 +84,8 @@ func (x *tx) purge(c commands.Purge) (value any, refusal, err error) {
 		}
 	}
 	for _, key := range c.Keys {
-		row, ok, err := x.batch.Row(commands.TableKey, key)
-		if err != nil {
+		if err := x.purgeKey(key); err != nil {
 			return nil, nil, err
-		}
-		if e, err := commands.DecodeSubmitted(row); ok && (err != nil || x.s.keyExpired(key, e, x.now)) {
-			x.batch.DeleteRow(commands.TableKey, key)
 		}
 	}
 	for _, key := range c.States {
@@ -119,6 +116,8 @@ func (x *tx) purgeTask(id api.TaskID) error {
 		if _, err := x.eraseParentStep(t); err != nil {
 			return err
 		}
+	} else if stays, err := x.shelve(t); stays || err != nil {
+		return err
 	}
 	return x.deleteTask(id, t.queue.id, t.header())
 }
@@ -126,6 +125,9 @@ func (x *tx) purgeTask(id api.TaskID) error {
 // deleteTask deletes a terminal task. number identifies the task's queue, which may
 // not exist any more. The task stays if the budget is not enough for its states; see interrupted.
 func (x *tx) deleteTask(id api.TaskID, number uint32, h *commands.Header) error {
+	if err := x.leave(id, h.Status); err != nil { // first, because it may refer to its own states
+		return err
+	}
 	if !x.s.shared.EndWith(x.batch, id, x.now, x.exhausted) {
 		return nil
 	}
@@ -173,11 +175,32 @@ func (s *Scheduler) writerOf(id api.TaskID) (w states.Writer, _ error) {
 	return w, nil
 }
 
-// keyExpired reports whether the time for which an idempotency key is kept has passed.
-func (s *state) keyExpired(key []byte, e commands.SubmittedEarlier, now int64) bool {
+// keyIsOld reports whether the idempotency window of a key has passed, and its task has ended.
+func (s *state) keyIsOld(key []byte, e commands.SubmittedEarlier, now int64) bool {
 	if s.tasks[e.ID] != nil || len(key) < 4 {
 		return false
 	}
 	q := s.queueByID[commands.QueueOf(key)]
 	return q == nil || now-e.Time > int64(q.config.IdempotencyWindowSeconds)*1000
+}
+
+// purgeKey deletes an idempotency key that is old, unless its task is still stored.
+func (x *tx) purgeKey(key []byte) error {
+	row, ok, err := x.batch.Row(commands.TableKey, key)
+	if err != nil || !ok {
+		return err
+	}
+
+	if e, err := commands.DecodeSubmitted(row); err == nil {
+		if !x.s.keyIsOld(key, e, x.now) {
+			return nil
+		}
+		if x.s.keepsUnsettled() {
+			if status, err := x.outcome(e.ID); status != 0 || err != nil {
+				return err
+			}
+		}
+	}
+	x.batch.DeleteRow(commands.TableKey, key)
+	return nil
 }

@@ -82,6 +82,9 @@ func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) err
 	if err := p.Check(); err != nil {
 		return err
 	}
+	if err := s.state.checkVersionFor(&p); err != nil {
+		return err
+	}
 
 	_, err := s.propose(ctx, commands.EncodeJSON(commands.CommandPutQueue, commands.PutQueue{Name: name, Patch: p}))
 	return err
@@ -91,6 +94,9 @@ func (s queuesAPI) Patch(ctx context.Context, name string, p api.QueuePatch) err
 func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 	q := x.s.queues[c.Name]
 	config, refusal := configAfter(c, q)
+	if refusal == nil { // a leader of the first release may have proposed it
+		refusal = x.s.checkVersionFor(&c.Patch)
+	}
 	if refusal != nil {
 		return nil, refusal, nil
 	}
@@ -105,6 +111,15 @@ func (x *tx) putQueue(c commands.PutQueue) (value any, refusal, err error) {
 	}
 	_, err = x.newQueue(c.Name, config)
 	return nil, nil, err
+}
+
+// checkVersionFor refuses settings that not all replicas know yet. It needs no lock.
+func (s *state) checkVersionFor(p *api.QueuePatch) error {
+	if s.keepsUnsettled() || !p.LimitsDeadLetters() {
+		return nil
+	}
+	return api.Refuse(api.KindUnsupported, api.CodeUpgrade,
+		"a limit on dead letters needs a later version of the log's commands: upgrade all nodes first")
 }
 
 // configAfter returns the valid configuration that a command gives to q, or the reason to refuse
@@ -330,6 +345,11 @@ func (s *Scheduler) queueInfo(q *queue, kept *counts, agents map[string]int) api
 	}
 	now := s.now()
 	info.OldestMS = s.oldestMillis(q, now)
+	if u, err := q.letterUsage(s.state.store.Reader); err != nil {
+		s.o.Logger.Warn("cannot read the size of dead letters", "queue", q.name, "error", err)
+	} else {
+		info.DeadLetterBytes, info.DeadLetterWarning = u.Bytes, u.warning(now)
+	}
 	if q.delayedUntil > now {
 		info.DelayedUntil = api.Timestamp(q.delayedUntil)
 	}

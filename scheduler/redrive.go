@@ -218,8 +218,7 @@ func (x *tx) dependAgain(again map[api.TaskID]bool) {
 }
 
 // mustNotRun reports whether a task's parent has given it up, its inputs are gone, or a task on
-// which it depends has failed or was cancelled. Dependencies that have expired do not count. A task
-// may always finish undoing its work.
+// which it depends has failed or was cancelled. A task may always finish undoing its work.
 func (x *tx) mustNotRun(t *task) (bool, error) {
 	if t.onlyUndoes() {
 		return false, nil
@@ -241,17 +240,24 @@ func (x *tx) mustNotRun(t *task) (bool, error) {
 	return false, nil
 }
 
-// lacksInputs reports whether an ended task in memory depends on one that is no longer kept. Its
-// queue may drop them at any time, and the task must not run again with only some of their results.
+// lacksInputs reports whether an ended task has lost a dependency. It must not run again
+// with only some of their results.
 func (x *tx) lacksInputs(t *task) (bool, error) {
-	if t.queue.durable() || !t.Status.Terminal() {
+	if !t.Status.Terminal() || t.queue.durable() && !x.s.keepsUnsettled() {
 		return false, nil
 	}
 	for _, id := range t.new.DependsOn {
 		if x.s.tasks[id] != nil {
 			continue
 		}
-		if status, err := x.outcome(id); err != nil || status == 0 {
+		status, err := x.outcome(id)
+		if err != nil {
+			return true, err
+		}
+		if status != 0 {
+			continue
+		}
+		if mayLack, err := x.mayLack(t, id); !mayLack || err != nil {
 			return true, err
 		}
 	}
@@ -273,6 +279,9 @@ func (x *tx) redriveOne(t *task, event string) error {
 	t.Series, t.Releases, t.Questions, t.Status, t.CancelBy, t.Declined = 0, 0, 0, 0, 0, nil
 	t.asked.Deadline = 0 // the old deadline may have passed
 	if x.batch != nil {
+		if err := x.leave(t.id, ended); err != nil {
+			return err
+		}
 		t.queue.counts[ended]--
 		body := commands.AppendBody(nil, new(t.submission()))
 		t.size = int32(len(body))
@@ -289,15 +298,11 @@ func (x *tx) redriveOne(t *task, event string) error {
 	return nil
 }
 
-// failed returns a task of a queue if it has failed, or was cancelled and has missed its last run.
+// failed returns a task of a queue if it is redrivable.
 func (x *tx) failed(q *queue, id api.TaskID) (*task, error) {
 	t, err := x.anyTask(id)
-	if t == nil || t.queue != q {
+	if t == nil || t.queue != q || !t.redrivable() {
 		return nil, err
-	}
-	notUndone := t.Status == api.TaskCancelled && t.undoing() && t.Failure != nil && t.Failure.Code == api.ErrorNotUndone
-	if t.Status != api.TaskFailed && !notUndone {
-		return nil, nil
 	}
 	return t, nil
 }

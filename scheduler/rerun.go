@@ -64,13 +64,28 @@ func (x *tx) givenUp(child *task) (bool, error) {
 	if parent == nil {
 		return false, err
 	}
-	switch w := parent.Worked(); parent.Status {
+	return parent.hasGivenUp(step), nil
+}
+
+// hasGivenUp reports whether the task goes on without the child of a step, if that fails.
+func (t *task) hasGivenUp(step *journal.Step) bool {
+	switch t.Status {
 	case api.TaskCancelled:
-		return true, nil
+		return true
 	case api.TaskCompleted:
-		return step.HandledBy != 0 || step.AwaitedBy != 0 || step.InRace != 0, nil
+		return step.HandledBy != 0 || step.AwaitedBy != 0 || step.InRace != 0
 	default:
-		return step.HandledBy != 0 || step.Void || w.Undone, nil
+		return step.HandledBy != 0 || step.Void || t.Worked().Undone
+	}
+}
+
+// noteAwaited records that an attempt has waited for the child of a step, if that has failed. A
+// parent that completes afterwards has handled the error, even if it has stored no further step.
+func (x *tx) noteAwaited(j journal.Writer, step *journal.Step, attempt int) {
+	failedChild := step.Kind == api.StepTask && step.Status == api.StepFailed
+	if failedChild && attempt != 0 && step.AwaitedBy == 0 && x.s.keepsUnsettled() {
+		step.AwaitedBy = attempt
+		j.Put(step)
 	}
 }
 
@@ -96,6 +111,9 @@ func (x *tx) retrySteps(t *task, only commands.Queues) error {
 		case step.Kind == api.StepFunction:
 			x.resetStep(t, step)
 		case !t.onlyUndoes():
+			if err := x.settleChild(step); err != nil {
+				return err
+			}
 			j.Void(w, step)
 		}
 	}
@@ -159,7 +177,7 @@ func (x *tx) reopenParentStep(t *task) error {
 		parent.reorder()
 		x.save(parent)
 	}
-	step.Status, step.EndedAt, step.Order, step.Error = api.StepWaiting, 0, 0, nil
+	step.Status, step.EndedAt, step.Order, step.Error, step.AwaitedBy = api.StepWaiting, 0, 0, nil, 0
 	j.Put(step)
 	return nil
 }
@@ -194,6 +212,11 @@ func (x *tx) rerun(c commands.Rerun) (value any, refusal, err error) {
 			if again, err := x.stopAll(x.s.withCalled(child, c.Only), api.ErrorCancelled, false); again != nil || err != nil {
 				return again, nil, err
 			}
+		}
+	}
+	for _, step := range steps {
+		if err := x.settleChild(step); err != nil {
+			return nil, nil, err
 		}
 	}
 	ended := t.Status.Terminal()

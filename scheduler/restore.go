@@ -21,7 +21,7 @@ import (
 // A task that had already ended causes no event.
 
 // restoreHoldMillis is how long the sweeper deletes no task after a restore. The next request may
-// bring the unfinished tasks that need an expired one.
+// bring the tasks that need an expired one.
 const restoreHoldMillis = 60_000
 
 // Restore implements backend.Tasks.
@@ -115,7 +115,13 @@ func (x *tx) restore(tasks []api.ExportedTask) (value any, refusal, err error) {
 			return nil, nil, err
 		}
 	}
-	expired := len(slices.DeleteFunc(ended, func(t *task) bool { return !x.s.expired(t, x.now) }))
+
+	expired := 0
+	for _, t := range ended {
+		if x.s.overdue(t, x.now) && !x.s.newlyHeld[t.id] {
+			expired++
+		}
+	}
 	return api.RestoredTasks{Restored: len(fresh), Existing: len(tasks) - len(fresh), Expired: expired}, nil, nil
 }
 
@@ -212,7 +218,10 @@ func (x *tx) restoreEnded(t *task, e *api.ExportedTask) error {
 	if err := x.list(t); err != nil {
 		return err
 	}
-	return x.childEnded(t)
+	if err := x.childEnded(t); err != nil {
+		return err
+	}
+	return x.noteEnd(t, true)
 }
 
 func (x *tx) restoreUnfinished(t *task, e *api.ExportedTask) error {

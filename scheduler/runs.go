@@ -11,6 +11,7 @@ import (
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/scheduler/internal/commands"
 	"github.com/vectord/vectord/scheduler/internal/journal"
+	"github.com/vectord/vectord/scheduler/internal/letters"
 )
 
 // This file has runs. A run has no row of its own: each task names its parent and the first task of
@@ -187,9 +188,14 @@ func (s *Scheduler) readRun(ctx context.Context, id api.TaskID, known []api.Task
 	unfinished := s.unannounced(ctx, id)
 	run := api.Run{ID: id, Status: api.TaskCompleted, Unfinished: len(unfinished), Tasks: []api.Task{}}
 
+	dead, err := letters.OfRun(s.state.store.Reader, id, pageLooks)
+	if err != nil {
+		return api.Run{}, err
+	}
+
 	// No child leads to a task whose parent is no longer kept, so the others begin further visits.
 	seen := map[api.TaskID]bool{}
-	for _, pending := range [][]api.TaskID{{id}, unfinished, known} {
+	for _, pending := range [][]api.TaskID{{id}, unfinished, dead, known} {
 		for len(pending) > 0 && len(seen) < pageLooks {
 			next := pending[0]
 			pending = pending[1:]

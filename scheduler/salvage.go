@@ -8,6 +8,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/scheduler/internal/commands"
+	"github.com/vectord/vectord/scheduler/internal/letters"
 	"github.com/vectord/vectord/scheduler/internal/taskindex"
 	"github.com/vectord/vectord/storage"
 )
@@ -15,12 +16,15 @@ import (
 // DropIncomplete repairs a salvaged store so that Open accepts it. It removes tasks that
 // have lost their queue or their body, tasks that would wait for such tasks forever, and states
 // that have lost a part of their value. It returns a description of everything that it has removed.
-// It also rebuilds the index of ended tasks, and makes the scheduler rebuild that by terms.
+// It also rebuilds the index of ended tasks, and makes the scheduler rebuild that by terms and
+// the records of the dead letters.
 func DropIncomplete(store *storage.Store) (lost []string, err error) {
 	r := &repair{store: store, batch: store.NewBatch(), queues: map[uint32]bool{}, open: map[api.TaskID]bool{},
 		blocked: map[api.TaskID][]api.TaskID{}, dropped: map[api.TaskID]bool{}}
 	defer func() { err = errors.Join(err, r.batch.Close()) }()
 	r.batch.DropRows(commands.TableEnded, nil)
+	r.batch.DropRows(commands.TableLetter, nil)
+	letters.SetCursor(r.batch, commands.QueueKey(0))
 	for _, scan := range []struct {
 		table byte
 		visit func(key, row []byte) error

@@ -39,6 +39,7 @@ import (
 	"github.com/vectord/vectord/internal/backend"
 	"github.com/vectord/vectord/internal/clock"
 	"github.com/vectord/vectord/internal/logentry"
+	"github.com/vectord/vectord/internal/logversion"
 	"github.com/vectord/vectord/internal/quota"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/scheduler/internal/commands"
@@ -113,6 +114,9 @@ type Options struct {
 	Points   Points   // nil: completions cannot write points or memories
 	Flags    Flags    // nil: there are no flags
 	Observer Observer // nil: none
+	// Owed reports whether the message about a task's end has yet to reach the queue's webhook. Its
+	// answer must follow from the reserved states that the Observer has got. nil: never.
+	Owed func(queue string, task api.EndedTask, now api.Timestamp) bool
 	// Now returns the time for log entries in milliseconds since the Unix epoch. It may only jump
 	// or go back together with a call of Scheduler.Jump or Rewind. nil: time.Now is read once and
 	// advanced by the monotonic clock.
@@ -135,8 +139,8 @@ type Options struct {
 	// Replicated says that other nodes apply the same log. This node then leads only after a call
 	// of Lead.
 	Replicated bool
-	// Version returns the active version of the log, see package logversion. Applying a command must
-	// not depend on it. nil: the newest.
+	// Version returns the active version of the log, see package logversion. Only an entry of the log
+	// may change it, because commands depend on it. Open does not call it. nil: the newest.
 	Version func() uint32
 	Metrics prometheus.Registerer // nil: none
 }
@@ -184,6 +188,12 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 		start := time.Now()
 		o.Now = func() int64 { return start.Add(time.Since(start)).UnixMilli() }
 	}
+	if o.Owed == nil {
+		o.Owed = func(string, api.EndedTask, api.Timestamp) bool { return false }
+	}
+	if o.Version == nil {
+		o.Version = func() uint32 { return logversion.Newest }
+	}
 	s := &Scheduler{o: o, now: o.Now, ticking: make(chan struct{}, 1), firstEpoch: rand.IntN(1 << 52),
 		storingModel: make(chan struct{}, 1), waiters: map[api.TaskID][]*waiter{}, submitting: map[string]int64{}}
 	s.stop, s.cancel = context.WithCancel(context.Background())
@@ -196,7 +206,7 @@ func Open(store *storage.Store, o Options) (*Scheduler, error) {
 }
 
 func (s *Scheduler) load(store *storage.Store) (err error) {
-	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger,
+	o := stateOptions{store: store, metrics: newMetrics(), logger: s.o.Logger, version: s.o.Version, owed: s.o.Owed,
 		wholeBytes: wholeBytes(s.o.MemoryLimit), doneBytes: doneBytes(s.o.MemoryLimit)}
 	if o.shared, err = states.Open(s.stop, store, s.now, s.o.MemoryLimit); err != nil {
 		return err
@@ -303,9 +313,7 @@ func Grows(command []byte) bool { return commands.Grows(command) }
 func ChangesReserved(command []byte) bool { return commands.ChangesReserved(command) }
 
 // hasVersion reports whether the log accepts the commands of a version.
-func (s *Scheduler) hasVersion(version uint32) bool {
-	return s.o.Version == nil || s.o.Version() >= version
-}
+func (s *Scheduler) hasVersion(version uint32) bool { return s.o.Version() >= version }
 
 // VersionOf returns the version that a command needs, see package logversion.
 func VersionOf(command []byte) byte { return commands.Kind(command[0]).Version() }

@@ -125,20 +125,19 @@ func (s *search) lists() (lists []stored) {
 			for _, l := range s.plan(q).Lists(taskindex.List{Queue: q.id, Status: status}) {
 				part := taskindex.Part{List: l, Plan: s.plan(q), ExpiredBy: q.expiredBy(s.now), Counted: l.Term == taskindex.Term{}}
 				lists = append(lists, stored{Part: part, queue: q})
+				if l.Term != (taskindex.Term{}) {
+					continue
+				}
+
+				part.Kept = true
+				if s.s.mayKeep(q) {
+					part.ExpiredBy = 0
+				}
+				lists = append(lists, stored{Part: part, queue: q})
 			}
 		}
 	}
 	return lists
-}
-
-// gone reports whether a task of a list has expired. It takes the state's lock.
-func (s *state) gone(l *stored, e taskindex.Entry) bool {
-	if e.Ended > l.ExpiredBy {
-		return false
-	}
-	s.Lock()
-	defer s.Unlock()
-	return s.needed[e.ID].all == 0
 }
 
 // tally is a count in progress.
@@ -151,13 +150,14 @@ type tally struct {
 
 // count counts the selected tasks from counters and indexes, or returns taskindex.ErrInexact.
 func (s *Scheduler) count(c *api.TaskScroll) (_ map[*queue]*counts, err error) {
-	n, err := s.state.countInMemory(c, s.now())
+	now := s.now()
+	n, err := s.state.countInMemory(c, now)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, n.rows.Close()) }()
 	for _, l := range n.lists {
-		change, rows, err := l.Count(n.rows.Reader, n.skip, func(e taskindex.Entry) bool { return s.state.gone(&l, e) })
+		change, rows, err := l.Count(n.rows.Reader, n.skip, func(e taskindex.Entry) (bool, error) { return s.state.gone(&l, e, now) })
 		if err != nil {
 			return nil, err
 		}
@@ -196,7 +196,12 @@ func (s *state) countInMemory(c *api.TaskScroll, now int64) (*tally, error) {
 	}
 	for _, tasks := range f.endedInMemory(byTerm) {
 		for _, t := range tasks {
-			if !f.admits(t) || s.expired(t, f.now) || s.tasks[t.id] != nil { // redriven
+			if !f.admits(t) || s.tasks[t.id] != nil { // redriven
+				continue
+			}
+			if expired, err := s.expired(t, f.now); err != nil {
+				return nil, err
+			} else if expired {
 				continue
 			}
 			if p := f.plan(t.queue); !p.Exact || slices.Contains(t.terms, p.Many) {

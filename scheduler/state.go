@@ -45,13 +45,15 @@ type state struct {
 	events     *eventLog
 	lastTime   int64 // time of the last log entry
 	restoredAt int64 // time of the last restore since the start; see restoreHoldMillis
+	adopting   bool  // some dead letters may have no records yet; see adopt.go
 
 	// Memory is ahead of the rows until a commit.
-	commits  uint64               // calls of committed
-	ended    []*task              // durable tasks that have ended since the last commit
-	ending   map[api.TaskID]*task // terminal tasks whose committed rows may still show an earlier status
-	unlisted map[api.TaskID]bool  // tasks that have left the lists of ended tasks since the last commit
-	streamed []streamEnd          // of durable tasks, since the last commit
+	commits   uint64               // calls of committed
+	ended     []*task              // durable tasks that have ended since the last commit
+	ending    map[api.TaskID]*task // terminal tasks whose committed rows may still show an earlier status
+	unlisted  map[api.TaskID]bool  // tasks that have left the lists of ended tasks since the last commit
+	newlyHeld map[api.TaskID]bool  // tasks that have got a dead letter as a holder since the last commit
+	streamed  []streamEnd          // of durable tasks, since the last commit
 
 	// The backlog, see bounds.go. Its tasks are in timers.
 	renewFrom uint64 // Seq of the first task whose lease an election has not renewed yet; 0: none
@@ -66,6 +68,8 @@ type stateOptions struct {
 	outbox  *outbox.Outbox
 	metrics *metrics
 	logger  *slog.Logger
+	version func() uint32                                                  // see Options.Version
+	owed    func(queue string, task api.EndedTask, now api.Timestamp) bool // see Options.Owed
 
 	wholeBytes int64 // tasks spill while they take more memory than this
 	doneBytes  int   // limits volatile.bytes
@@ -121,6 +125,7 @@ func (s *state) committed() (ended []*task) {
 	s.spillCommitted()
 	s.publishFootprint()
 	clear(s.unlisted)
+	clear(s.newlyHeld)
 	s.commits++
 	return ended
 }
@@ -165,7 +170,10 @@ func (s *state) find(id api.TaskID, now int64) (t *task, err error) {
 	if t = s.volatile.done[id]; t == nil {
 		t, err = s.storedTask(s.store.Reader, id)
 	}
-	if t == nil || s.expired(t, now) {
+	if t == nil {
+		return nil, err
+	}
+	if expired, err := s.expired(t, now); expired || err != nil {
 		return nil, err
 	}
 	return t, nil

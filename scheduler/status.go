@@ -125,6 +125,9 @@ func (x *tx) end(t *task, status api.TaskStatus, failure *api.TaskError) error {
 	if err := x.childEnded(t); err != nil {
 		return err
 	}
+	if err := x.noteEnd(t, false); err != nil {
+		return err
+	}
 
 	children := s.dependents[t.id]
 	delete(s.dependents, t.id)

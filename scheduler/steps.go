@@ -328,7 +328,7 @@ func (x *tx) record(t *task, c *commands.Call) (out api.CallOutcome, err error) 
 		x.noteRetry(&out, n.Name, step)
 	}
 
-	return out, markHandled(j, c.Steps, stored)
+	return out, x.markHandled(j, c.Steps, stored)
 }
 
 // noteRetry tells the agent when it may try a function step again. A heartbeat can carry several
@@ -525,7 +525,7 @@ func (x *tx) newStep(t *task, j journal.Writer, n *api.NewStep) *journal.Step {
 }
 
 // markHandled marks the failed steps whose errors the given steps handle.
-func markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journal.Step) error {
+func (x *tx) markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journal.Step) error {
 	marked := map[string]bool{}
 	for i := range steps {
 		for _, name := range steps[i].Handles {
@@ -541,6 +541,9 @@ func markHandled(j journal.Writer, steps []api.NewStep, stored map[string]*journ
 			if retriable(step) {
 				step.HandledBy = stored[steps[i].Name].Number
 				j.Put(step)
+				if err := x.settleChild(step); err != nil {
+					return err
+				}
 			}
 		}
 	}

@@ -97,7 +97,7 @@ func (x *tx) storeKey(q *queue, c *commands.Submission) {
 }
 
 // lookUpKey returns the earlier submission with the same key, if that submission is within the
-// queue's idempotency window or its task is not terminal yet.
+// queue's idempotency window or the server still has its task.
 func (x *tx) lookUpKey(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok bool, err error) {
 	e, ok, err = x.readKey(q, key)
 	if err != nil || !ok {
@@ -105,8 +105,18 @@ func (x *tx) lookUpKey(q *queue, key [16]byte) (e commands.SubmittedEarlier, ok 
 	}
 
 	inWindow := x.now-e.Time <= int64(q.config.IdempotencyWindowSeconds)*1000
-	unfinished := x.s.tasks[e.ID] != nil && e.ID != x.ending
-	return e, inWindow || unfinished, nil
+	unfinished := x.s.tasks[e.ID] != nil
+	switch {
+	case !x.s.keepsUnsettled():
+		return e, inWindow || unfinished && e.ID != x.ending, nil
+	case e.ID == x.ending && q.config.IdempotencyWindowSeconds == 0: // it passes its key on
+		return e, inWindow, nil
+	case inWindow || unfinished:
+		return e, true, nil
+	}
+
+	ok, err = x.has(q, e.ID)
+	return e, ok, err
 }
 
 // readKey returns what storeKey has recorded, however old it is.

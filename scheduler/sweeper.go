@@ -25,8 +25,8 @@ const (
 )
 
 // sweeper is the leader's service that deletes expired tasks, idempotency keys, shared states and
-// agents. It also completes the indexes of queues, and fails delegated tasks without a taker. Its
-// methods take the state's lock.
+// agents. It also completes the indexes of queues, bounds their dead letters, and fails delegated
+// tasks without a taker. Its methods take the state's lock.
 type sweeper struct {
 	state      *state
 	dispatcher *dispatcher
@@ -34,6 +34,8 @@ type sweeper struct {
 	now        func() int64
 	logger     *slog.Logger
 	busyAt     map[*agent]int64 // when sweepAgents last saw each agent with a task
+
+	dropsLogged map[uint32]time.Time // by queue; see dropsLoggedEvery
 }
 
 // Run sweeps until ctx ends.
@@ -42,8 +44,8 @@ func (s *sweeper) Run(ctx context.Context) {
 	for range service.Ticks(ctx, sweepEvery) {
 		now, err := s.now(), s.completeIndexes(ctx)
 		if !s.holds() {
-			err = errors.Join(err, s.sweepStates(ctx, now), s.sweepTasks(ctx), s.sweepAgents(ctx, now),
-				s.dispatcher.failUntaken(ctx, s.propose))
+			err = errors.Join(err, s.completeAdoption(ctx), s.boundLetters(ctx), s.sweepStates(ctx, now), s.sweepTasks(ctx),
+				s.sweepAgents(ctx, now), s.dispatcher.failUntaken(ctx, s.propose))
 			if err == nil && time.Since(keysSwept) >= sweepKeysEvery {
 				if err = s.sweepKeys(ctx, now); err == nil {
 					keysSwept = time.Now()
@@ -81,14 +83,15 @@ func (s *sweeper) purge(ctx context.Context, p *commands.Purge, atLeast int) err
 
 func (s *sweeper) sweepTasks(ctx context.Context) error {
 	var lists []stored
+	now := s.now()
 	s.state.locked(func() {
-		f, _ := s.state.search(&api.TaskScroll{}, s.now()) // cannot fail without a queue
+		f, _ := s.state.search(&api.TaskScroll{}, now) // cannot fail without a queue
 		lists = f.lists()
 		if since := f.now - s.state.restoredAt; s.state.restoredAt != 0 && since >= 0 && since < restoreHoldMillis {
 			lists = nil
 		}
 		for _, t := range s.state.volatile.done {
-			if s.state.expired(t, f.now) {
+			if s.state.overdue(t, now) {
 				s.state.volatile.forget(t)
 			}
 		}
@@ -97,7 +100,7 @@ func (s *sweeper) sweepTasks(ctx context.Context) error {
 	var p commands.Purge
 	for _, l := range lists {
 		err := l.Scan(s.state.store.Reader, taskindex.SubmittedBy(l.ExpiredBy), func(e taskindex.Entry) (bool, error) {
-			if s.state.gone(&l, e) {
+			if s.state.sweepable(&l, e, now) {
 				p.Tasks = append(p.Tasks, e.ID)
 			}
 			if err := ctx.Err(); err != nil {
@@ -119,9 +122,17 @@ func (s *sweeper) sweepKeys(ctx context.Context, now int64) error {
 		if err != nil {
 			return false, err
 		}
-		expired := false
-		s.state.locked(func() { expired = s.state.keyExpired(key, e, now) })
-		if expired {
+		old := false
+		s.state.locked(func() { old = s.state.keyIsOld(key, e, now) })
+		if !old {
+			return true, nil
+		}
+
+		_, hasTask, err := s.state.store.Row(commands.TableHeader, e.ID[:])
+		if err != nil {
+			return false, err
+		}
+		if !hasTask {
 			p.Keys = append(p.Keys, append([]byte(nil), key...))
 		}
 		return true, s.purge(ctx, &p, sweepBatch)

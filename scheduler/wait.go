@@ -222,6 +222,7 @@ func (w *wait) link() (state commands.Wait, runAt int64) {
 			step.AwaitedBy = w.t.Attempt
 			state.Children++
 		}
+		w.x.noteAwaited(w.j, step, w.t.Attempt)
 	}
 	for _, step := range w.all() {
 		if step.Status.Ended() {
@@ -407,6 +408,7 @@ func (x *tx) childEnded(child *task) error {
 	case api.TaskCancelled:
 		result, failure = nil, new(errChildCancelled)
 	}
+	defer x.noteAwaited(j, step, step.AwaitedBy) // its end clears the field
 	parent := x.s.tasks[child.Work.Parent]
 	if parent == nil || !parent.suspended() { // its next wait decides the races
 		step.Order, err = x.orderOfChild(child.Work.Parent)

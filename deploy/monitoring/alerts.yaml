@@ -209,6 +209,12 @@ groups:
         annotations:
           summary: '{{ $value | printf "%.0f" }} tasks of queue {{ $labels.queue }} failed for good within 15 minutes'
           runbook_url: docs/operations/runbook.md#vectordtasksfail
+      - alert: VectordDeadLettersNearLimit
+        expr: max without (instance, pod) (vectord_queue_dead_letters_fill_ratio) >= 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: 'The dead letters of queue {{ $labels.queue }} take {{ $value | humanizePercentage }} of their limit, beyond which the oldest are dropped'
+          runbook_url: docs/operations/runbook.md#vectorddeadlettersnearlimit
       - alert: VectordLeasesExpire
         expr: max without (instance, pod) (increase(vectord_leases_expired_total[15m])) > 5
         labels: {severity: warning}

@@ -414,6 +414,19 @@ tests:
             exp_annotations:
               summary: '3 tasks of queue reviews failed for good within 15 minutes'
               runbook_url: docs/operations/runbook.md#vectordtasksfail
+  - name: VectordDeadLettersNearLimit (mails has room)
+    interval: 1m
+    input_series:
+      - {series: 'vectord_queue_dead_letters_fill_ratio{instance="n1", queue="reviews", team=""}', values: '0.5x5 0.85x15'}
+      - {series: 'vectord_queue_dead_letters_fill_ratio{instance="n1", queue="mails", team=""}', values: '0.7x20'}
+    alert_rule_test:
+      - alertname: VectordDeadLettersNearLimit
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {queue: reviews, severity: warning}
+            exp_annotations:
+              summary: 'The dead letters of queue reviews take 85% of their limit, beyond which the oldest are dropped'
+              runbook_url: docs/operations/runbook.md#vectorddeadlettersnearlimit
   - name: VectordLeasesExpire (a single agent of team b was restarted)
     interval: 1m
     input_series:

@@ -361,7 +361,7 @@ func (r *taskRestore) run() error {
 		plan = plan[n:]
 	}
 	fmt.Fprintf(r.Stdout, "%s restored\n", terminal.Counted(r.done.Restored, "task"))
-	r.note(r.done.Expired, "older than result_ttl_seconds, and only kept while unfinished tasks need them")
+	r.note(r.done.Expired, "older than result_ttl_seconds, and only kept while unfinished tasks or dead letters need them")
 	r.note(r.done.Existing, "not restored: the server has them already")
 	r.note(r.left, "not restored: their queue was only in memory, or was deleted")
 	if err := r.restoreSchedules(); err != nil {

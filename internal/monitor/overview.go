@@ -248,6 +248,9 @@ func (w *warnings) addQueue(q *api.QueueInfo) {
 	if n := counts[api.TaskFailed]; n > 0 {
 		w.add(LevelWarning, path+"/dead_letters", "%s of queue %q failed.", tasks(n), q.Name)
 	}
+	if q.DeadLetterWarning != "" {
+		w.add(LevelError, path+"/dead_letters", "In queue %q, %s.", q.Name, q.DeadLetterWarning)
+	}
 	if n := counts[api.TaskInputRequired]; n > 0 {
 		w.add(LevelWarning, path, "Somebody must answer the questions of %s in queue %q.", tasks(n), q.Name)
 	}

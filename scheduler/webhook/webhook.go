@@ -9,7 +9,7 @@
 // their end. So about once a second, the leader only stores the time up to which all messages are
 // delivered, and the exceptions (see the type progress). A new leader continues from there, and
 // finds in the store which tasks have ended since. Messages of the last second may be repeated,
-// with the same id.
+// with the same id. The scheduler keeps a task while its message is owed.
 //
 // Each queue has its own worker, connections and limits. So a slow receiver delays only the
 // messages of its own queue.
@@ -101,8 +101,8 @@ type document struct {
 
 // saved is a stored progress.
 type saved struct {
-	version uint64
-	value   []byte
+	version  uint64
+	progress // zero if it cannot be read
 }
 
 // The key of a document is one of these prefixes, followed by the name of the queue.
@@ -120,21 +120,15 @@ func NewManager(o Options) *Manager {
 	return m
 }
 
-// Start gives the Manager the scheduler. It must be called before all other methods except Follow
-// and Ended.
+// Start gives the Manager the scheduler. It must be called before all other methods except Follow,
+// Ended and Owed.
 func (m *Manager) Start(store Store, s Scheduler) { m.store, m.scheduler = store, s }
 
 // Follow applies a change from the log; see states.Follower. It ignores keys that do not belong to
 // webhooks.
 func (m *Manager) Follow(key string, version uint64, value []byte) {
 	if queue, ok := strings.CutPrefix(key, progressPrefix); ok {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if value == nil {
-			delete(m.progress, queue)
-		} else {
-			m.progress[queue] = saved{version, append([]byte(nil), value...)}
-		}
+		m.followProgress(queue, version, value)
 		return
 	}
 	queue, ok := strings.CutPrefix(key, hookPrefix)
@@ -162,6 +156,50 @@ func (m *Manager) Follow(key string, version uint64, value []byte) {
 		m.hooks[queue] = h
 	}
 	m.wake()
+}
+
+func (m *Manager) followProgress(queue string, version uint64, value []byte) {
+	var p progress
+	if value != nil {
+		if err := json.Unmarshal(value, &p); err != nil {
+			m.o.Logger.Error("the progress of a webhook cannot be read, so messages are repeated", "queue", queue, "err", err)
+			p = progress{}
+		}
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if value == nil {
+		delete(m.progress, queue)
+	} else {
+		m.progress[queue] = saved{version, p}
+	}
+}
+
+// of returns the progress of a webhook, which the stored one may not be.
+func (s saved) of(h *hook) progress {
+	if s.Created != h.Created { // it belongs to an earlier webhook, or there is none
+		return progress{Created: h.Created, Complete: h.Created}
+	}
+	return s.progress
+}
+
+// Owed reports whether the message about the end of a task is neither delivered nor given up. It
+// goes by the stored progress, so all nodes give the same answer. It does not call the scheduler.
+func (m *Manager) Owed(queue string, task api.EndedTask, now api.Timestamp) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	h := m.hooks[queue]
+	if h == nil || task.At < givenUpBefore(now) {
+		return false
+	}
+
+	p := m.progress[queue].of(h)
+	if task.At < p.Complete {
+		return p.Waiting[task.ID] == task.At
+	}
+	return p.Settled[task.ID] != task.At
 }
 
 // wake makes Run look at the webhooks.

@@ -442,6 +442,46 @@ func TestRefusedMessage(t *testing.T) {
 	})
 }
 
+// TestOwed refuses one message of three. Only that one stays owed, until the server gives up.
+func TestOwed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newServer()
+		var refused atomic.Value
+		r := &receiver{respond: func(request *http.Request) (*http.Response, error) {
+			if id := request.Header.Get("webhook-id"); refused.CompareAndSwap(nil, id) || refused.Load() == id {
+				return answerWith(http.StatusUnprocessableEntity), nil
+			}
+			return nil, nil
+		}}
+		stop := s.start(r)
+		var ended []api.EndedTask
+		end := func() {
+			ended = append(ended, api.EndedTask{ID: s.end("q"), At: s.Now()})
+			time.Sleep(2 * saveInterval)
+		}
+		want := func(owed ...bool) {
+			t.Helper()
+			for i, task := range ended {
+				if got := s.manager.Owed("q", task, s.Now()); got != owed[i] {
+					t.Errorf("message %d is owed: %t, want %t", i+1, got, owed[i])
+				}
+			}
+		}
+
+		end() // before there is a webhook
+		put(t, s, "q")
+		end()
+		end()
+		end()
+		stop()
+		end() // nobody sends this one
+		want(false, true, false, false, true)
+
+		time.Sleep(ageMax)
+		want(false, false, false, false, false)
+	})
+}
+
 // TestQueuedAgain ends a task twice. Each end has its own message, unless the task was queued again
 // before its message could be delivered.
 func TestQueuedAgain(t *testing.T) {

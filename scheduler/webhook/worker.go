@@ -15,7 +15,8 @@ const (
 	// sendsMax is how many messages of a queue are sent at the same time.
 	sendsMax = 8
 	// ageMax is how long after the end of a task the server tries to deliver the message. The
-	// server gives up earlier if the task is deleted.
+	// server gives up earlier if the task is deleted. Commands depend on it through Manager.Owed, so a
+	// change needs a new version of the log.
 	ageMax = 72 * time.Hour
 	// The backoff after a failed attempt grows from backoffMin to backoffMax. Up to a fifth of it is
 	// random.
@@ -72,16 +73,7 @@ type worker struct {
 func newWorker(manager *Manager, h *hook, stored saved) *worker {
 	w := &worker{manager: manager, queue: h.queue, created: h.Created, sender: newSender(manager.connect()), woken: make(chan struct{}, 1),
 		stop: make(chan struct{}), done: make(chan struct{}), version: stored.version}
-	var p progress
-	if stored.value != nil {
-		if err := json.Unmarshal(stored.value, &p); err != nil {
-			manager.o.Logger.Error("the progress of a webhook cannot be read, so messages are repeated", "queue", h.queue, "err", err)
-		}
-	}
-	if p.Created != h.Created { // the progress belongs to an earlier webhook, or there is none
-		p = progress{Created: h.Created, Complete: h.Created}
-	}
-	w.backlog = newBacklog(p)
+	w.backlog = newBacklog(stored.of(h))
 	return w
 }
 
@@ -210,12 +202,17 @@ func (w *worker) next(now time.Time) (*message, time.Time) {
 	return m, next
 }
 
+// givenUpBefore returns the time of the earliest end about which messages are still sent.
+func givenUpBefore(now api.Timestamp) api.Timestamp {
+	return now - api.Timestamp(ageMax.Milliseconds())
+}
+
 // giveUp drops messages that are too old.
 func (w *worker) giveUp() {
 	if doubtful := w.manager.o.Doubtful; doubtful != nil && doubtful() {
 		return
 	}
-	n := w.backlog.expire(w.manager.store.Now() - api.Timestamp(ageMax/time.Millisecond))
+	n := w.backlog.expire(givenUpBefore(w.manager.store.Now()))
 	if n == 0 {
 		return
 	}

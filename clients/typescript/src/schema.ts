@@ -206,6 +206,10 @@ export type Queue = {
     oldestMs: number;
     /** Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task. */
     stalled?: string;
+    /** Size of the dead letters, with the tasks that only they keep. Absent if 0. */
+    deadLetterBytes?: number;
+    /** Says from when on dead letters may be dropped. Absent unless they are near a limit. */
+    deadLetterWarning?: string;
     /** Which limit of its examples the queue has reached. Absent if none. */
     learningLimit?: string;
 };
@@ -224,6 +228,8 @@ export type QueueSettings = {
         jitter?: number;
     };
     resultTtlSeconds?: number;
+    /** Beyond this size, the tenants with the most dead letters lose their oldest ones, after a warning. 0: 1 GiB. */
+    maxDeadLetterBytes?: number;
     idempotencyWindowSeconds?: number;
     /** Waiting time that raises the priority by one step. 0: never. */
     agingSeconds?: number;
@@ -240,6 +246,7 @@ export type QueueSettings = {
     /** No task is leased. A PUT without this field keeps it. */
     paused?: boolean;
     fairness?: {
+        maxDeadLetterBytesPerKey?: number;
         maxRunsPerKey?: number;
         maxInFlightPerKey?: number;
         /** burst is the number of leases that are possible at once, and per_second the average rate. Without per_second, there is no limit. */

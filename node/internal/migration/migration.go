@@ -27,6 +27,7 @@ var migrations = []migration{
 	{version: logversion.Second, name: "vectors of agents", run: ofTasks((*scheduler.Scheduler).CountMadeVectors)},
 	{version: logversion.Second, name: "routing examples", run: ofTasks((*scheduler.Scheduler).CompleteExamples)},
 	{version: logversion.Second, name: "keys of writes", run: func(t Target) error { return t.Applier.BeginReceipts() }},
+	{version: logversion.Second, name: "dead letters", run: ofTasks((*scheduler.Scheduler).AdoptDeadLetters)},
 }
 
 // A migration has one of the functions run and refuse.

@@ -58,6 +58,8 @@ const (
 	CommandRestoreExamples Kind = 33
 	CommandFailUntaken     Kind = 34
 	CommandPlacedCalls     Kind = 35
+	CommandBoundLetters    Kind = 36
+	CommandAdoptLetters    Kind = 37
 )
 
 // Version returns the version that has introduced the kind, see package logversion.
@@ -509,6 +511,12 @@ type (
 		Keys   [][]byte     `json:"keys,omitempty"`   // idempotency keys that have expired
 		States []string     `json:"states,omitempty"` // keys of states that have expired
 		Agents []string     `json:"agents,omitempty"`
+	}
+	// BoundLetters stores or ends the warning about the dead letters of a queue, and drops some.
+	BoundLetters struct {
+		Queue uint32       `json:"queue"`
+		Warn  bool         `json:"warn,omitempty"`
+		Drop  []api.TaskID `json:"drop,omitempty"`
 	}
 	// Delivered removes the delivered outbox messages for the log with the number To. Through is
 	// the number of the last of these outbox messages.

@@ -26,6 +26,7 @@ const (
 	TableOutbox   = 'i' // log, number → what a completion writes to that log
 	TableExample  = 'x' // queue, task → what the queue has learned from the task
 	TableJournal  = 'j' // task, kind, number or name → a step, a child or output; see package journal
+	TableLetter   = 'l' // the dead letters and the tasks that they hold; see package letters
 	TableCause    = 'w' // task → how it ended, while blocked tasks that this has woken wait for their turn
 )
 

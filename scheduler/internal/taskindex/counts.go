@@ -102,22 +102,27 @@ type Part struct {
 // Count returns what to add to a count for the list, and how many rows it has read. If p.Counted is
 // set, it only reads the oldest rows, and subtracts the tasks that are gone. It ignores the tasks
 // in skip.
-func (p *Part) Count(r storage.Reader, skip map[api.TaskID]bool, gone func(Entry) bool) (change, rows int, err error) {
+func (p *Part) Count(r storage.Reader, skip map[api.TaskID]bool, gone func(Entry) (bool, error)) (change, rows int, err error) {
 	before := Newest
 	if p.Counted {
 		before = SubmittedBy(p.ExpiredBy)
 	}
 	err = p.Scan(r, before, func(e Entry) (bool, error) {
-		switch rows++; {
-		case p.Term != p.Plan.Term:
+		rows++
+		if p.Term != p.Plan.Term {
 			return false, ErrInexact
-		case skip[e.ID]:
-		case p.Counted && gone(e):
+		}
+		if skip[e.ID] {
+			return true, nil
+		}
+
+		isGone, err := gone(e)
+		if p.Counted && isGone {
 			change--
-		case !p.Counted && !gone(e):
+		} else if !p.Counted && !isGone {
 			change++
 		}
-		return true, nil
+		return true, err
 	})
 	return change, rows, err
 }

@@ -26,7 +26,13 @@ type List struct {
 	Queue  uint32
 	Status api.TaskStatus
 	Term   Term // zero: all tasks
+	// Kept selects the tasks that dead letters keep beyond their time. They have left the other list
+	// without a term, and stay in the lists with terms.
+	Kept bool
 }
+
+// keptBit is set in the status in the keys of a list that is Kept.
+const keptBit = 0x80
 
 // Entry is a task in a List.
 type Entry struct {
@@ -71,10 +77,46 @@ func (l List) table() byte {
 // key returns the key for an id. For no id, it returns what all keys of the list begin with.
 func (l List) key(id []byte) []byte {
 	key := binary.BigEndian.AppendUint32(make([]byte, 0, 5+len(l.Term)+len(id)), l.Queue)
+	status := byte(l.Status)
 	if l.Term != (Term{}) {
 		key = append(key, l.Term[:]...)
+	} else if l.Kept {
+		status |= keptBit
 	}
-	return append(append(key, byte(l.Status)), id...)
+	return append(append(key, status), id...)
+}
+
+// parseKey is the reverse of key, for a list without a term.
+func parseKey(key []byte) (l List, id api.TaskID, err error) {
+	prefix := len(l.key(nil))
+	if id, err = commands.ParseTaskKey(key[min(prefix, len(key)):]); err != nil {
+		return l, id, err
+	}
+
+	status := key[prefix-1]
+	return List{Queue: commands.QueueOf(key), Status: api.TaskStatus(status &^ keptBit), Kept: status&keptBit != 0}, id, nil
+}
+
+// NextUncompleted returns the first failed or cancelled task from a key of commands.TableEnded on,
+// and the key at which to continue. That is nil if there is no such task.
+func NextUncompleted(r storage.Reader, from []byte) (id api.TaskID, next []byte, err error) {
+	for {
+		var key []byte
+		err := r.ScanRows(commands.TableEnded, from, func(first, _ []byte) (bool, error) {
+			key = bytes.Clone(first)
+			return false, nil
+		})
+		if key == nil || err != nil {
+			return id, nil, err
+		}
+
+		l, id, err := parseKey(key)
+		if l.Status != api.TaskCompleted || err != nil {
+			return id, append(key, 0), err
+		}
+		l.Status++
+		from = l.key(nil)
+	}
 }
 
 // Newest is greater than the ids of all tasks.
@@ -209,9 +251,9 @@ func IndexSome(b *storage.Batch, from []byte, fields []string, exhausted func() 
 		if i == IndexBatch || i > 0 && exhausted() {
 			return key, nil
 		}
-		id, err := commands.ParseTaskKey(key[len(List{}.key(nil)):])
+		l, id, err := parseKey(key)
 		if err == nil {
-			err = index(b, id, fields)
+			err = index(b, id, l.Kept, fields)
 		}
 		if err != nil {
 			return nil, err
@@ -220,7 +262,7 @@ func IndexSome(b *storage.Batch, from []byte, fields []string, exhausted func() 
 	return nil, nil
 }
 
-func index(b *storage.Batch, id api.TaskID, fields []string) error {
+func index(b *storage.Batch, id api.TaskID, kept bool, fields []string) error {
 	row, ok, err := b.Row(commands.TableHeader, id[:])
 	if err != nil || !ok {
 		return err
@@ -231,7 +273,7 @@ func index(b *storage.Batch, id api.TaskID, fields []string) error {
 	}
 	n, err := Body(b.Reader, id)
 	if err == nil {
-		List{Queue: queue, Status: h.Status}.Put(b, Entry{id, h.Updated}, WithType(FieldTerms(fields, &n), n.Type))
+		List{Queue: queue, Status: h.Status, Kept: kept}.Put(b, Entry{id, h.Updated}, WithType(FieldTerms(fields, &n), n.Type))
 	}
 	return err
 }

@@ -247,7 +247,7 @@ var operations = map[string]operation{
 	"POST /states/read":    {tag: tagStates, summary: "Several states with their values", body: "StateKeys", result: "StateValues"},
 	"POST /states/write":   {tag: tagStates, summary: "Write and delete several states: all of them or none", params: "timeout", body: "StateWrites", result: "WrittenStates"},
 	"GET /states/{key}":    {tag: tagStates, summary: "Value of a state; can wait for a new version", params: "wait_ms since if_none_match", bare: anyContentType},
-	"PUT /states/{key}":    {tag: tagStates, summary: "Write a state of any content type, up to 64 MiB", params: "timeout ttl_seconds state_tenant state_task if_match if_none_match", body: "AnyContent", result: "State"},
+	"PUT /states/{key}":    {tag: tagStates, summary: "Write a state of any content type, up to 64 MiB", params: "timeout ttl_seconds state_tenant state_task as_tenant if_match if_none_match", body: "AnyContent", result: "State"},
 	"DELETE /states/{key}": {tag: tagStates, summary: "Delete a state", params: "timeout if_match", result: "Bool"},
 
 	"GET /flags":                           {tag: tagFlags, summary: "All flags, sorted by name", result: "Flags"},

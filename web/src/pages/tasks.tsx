@@ -24,6 +24,7 @@ type Queue = {
     oldest_ms: number;
     stalled?: string;
     learning_limit?: string;
+    dead_letter_warning?: string;
     delayed_until?: string;
     versions?: QueueVersion[];
 };
@@ -75,6 +76,7 @@ export default function Tasks({names: [queue], runs}: {names: string[]; runs?: b
                 <p class="warning">A worker has delayed the whole queue, as after a provider's rate limit. It continues <When time={info.value.delayed_until} />.</p>
             )}
             {info.value?.stalled && <p class="warning">No agent takes {info.value.stalled}.</p>}
+            {info.value?.dead_letter_warning && <p class="warning">In this queue, {info.value.dead_letter_warning}.</p>}
             {info.value?.learning_limit && <p class="quiet">Learning is at a limit: {info.value.learning_limit}.</p>}
             <Versions queues={info.value ? [info.value] : queues.value?.queues.filter(({name}) => name === (queue ?? name)) ?? []} />
             {info.value && mayTasks('read') && <Trades queue={info.value.name} />}
@@ -274,7 +276,7 @@ function QueueActions({queue: {name, config, counts}, done}: {queue: Queue; done
                             {number('Lease', 'seconds that an agent has for a task', 'lease_seconds')}
                             {number('Attempts', 'before a task fails', 'max_attempts')}
                             {number('Waiting tasks', 'from which clients should slow down', 'max_depth')}
-                            {number('Keep ended tasks', 'seconds', 'result_ttl_seconds')}
+                            {number('Keep ended tasks', 'seconds; dead letters stay', 'result_ttl_seconds')}
                         </div>
                         <Field label={`Least similarity: ${settings.routing.min_similarity}`} hint="that an agent needs to get a task">
                             <input type="range" min="0" max="1" step="0.01" value={settings.routing.min_similarity} onInput={(event) => editRouting({min_similarity: Number(event.currentTarget.value)})} />

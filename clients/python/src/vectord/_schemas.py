@@ -202,6 +202,7 @@ class RateLimitPerKey:
 
 @dataclass(frozen=True, kw_only=True)
 class Fairness:
+    max_dead_letter_bytes_per_key: int | None = None
     max_runs_per_key: int | None = None
     max_in_flight_per_key: int | None = None
     rate_limit_per_key: RateLimitPerKey | None = None
@@ -257,6 +258,11 @@ class QueueConfig:
     max_attempts: int | None = None
     backoff: Backoff | None = None
     result_ttl_seconds: int | None = None
+    max_dead_letter_bytes: int | None = None
+    """
+    Beyond this size, the tenants with the most dead letters lose their oldest ones, after a warning. 0: 1 GiB.
+    """
+
     idempotency_window_seconds: int | None = None
     aging_seconds: int | None = None
     """
@@ -547,6 +553,16 @@ class Queue:
     stalled: str | None = None
     """
     Why one of the oldest tasks will wait until somebody acts. Absent if there is no such task.
+    """
+
+    dead_letter_bytes: int | None = None
+    """
+    Size of the dead letters, with the tasks that only they keep. Absent if 0.
+    """
+
+    dead_letter_warning: str | None = None
+    """
+    Says from when on dead letters may be dropped. Absent unless they are near a limit.
     """
 
     learning_limit: str | None = None

@@ -93,6 +93,7 @@ class RateLimitPerKey(TypedDict):
 
 
 class Fairness(TypedDict):
+    max_dead_letter_bytes_per_key: NotRequired[int]
     max_runs_per_key: NotRequired[int]
     max_in_flight_per_key: NotRequired[int]
     rate_limit_per_key: NotRequired[RateLimitPerKey]
@@ -146,6 +147,11 @@ class QueueSettings(TypedDict):
     max_attempts: NotRequired[int]
     backoff: NotRequired[Backoff]
     result_ttl_seconds: NotRequired[int]
+    max_dead_letter_bytes: NotRequired[int]
+    """
+    Beyond this size, the tenants with the most dead letters lose their oldest ones, after a warning. 0: 1 GiB.
+    """
+
     idempotency_window_seconds: NotRequired[int]
     aging_seconds: NotRequired[int]
     """
