@@ -192,7 +192,7 @@ func (m *Manager) learn(ctx context.Context, task *api.Task) error {
 	if err := json.Unmarshal(task.Payload, &j); err != nil {
 		return api.Errorf(api.KindInvalid, "the payload is no part of a conversation: %v", err)
 	}
-	ctx = reqctx.WithTenant(ctx, j.tenant())
+	ctx = context.WithValue(reqctx.WithTenant(ctx, j.tenant()), learningKey{}, true)
 
 	if !m.o.Scheduler.AwaitWrites(ctx, task.ID) {
 		return api.Errorf(api.KindOverloaded, "the messages have not reached all shards of %q yet", j.Collection)

@@ -140,18 +140,30 @@ func (m *Manager) StoreMemories(ctx context.Context, collection string, memories
 	if err == nil {
 		return results, m.forgetCorrected(ctx, collection, memories)
 	}
+	if err := m.CreateFor(ctx, collection, memories, err); err != nil {
+		return results, err
+	}
+	return m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
+}
+
+// CreateFor is called for a write of memories that has failed. If texts have only lacked the
+// default collection, it creates that and returns nil, so that the caller can write again.
+// Otherwise it returns the failure. Any node of a cluster may call it.
+func (m *Manager) CreateFor(ctx context.Context, collection string, memories []api.Memory, failure error) error {
 	needsOwnCollection := func(one api.Memory) bool {
 		return one.Vector != nil || one.Model != "" || one.Using != "" || one.Check() != nil
 	}
 	whole, _, _ := api.SplitTenant(collection)
-	if !lacksCollection(err) || whole != api.DefaultMemoryCollection || slices.ContainsFunc(memories, needsOwnCollection) {
-		return results, err
+	createsIt := whole == api.DefaultMemoryCollection && !slices.ContainsFunc(memories, needsOwnCollection)
+	if !createsIt || !lacksCollection(failure) || ctx.Value(learningKey{}) != nil {
+		return failure
 	}
-	if err := m.EnsureCollection(ctx, collection); err != nil {
-		return nil, err
-	}
-	return m.Engine.StoreMemories(ctx, collection, memories, dedup, o)
+	return m.EnsureCollection(ctx, collection)
 }
+
+// learningKey marks the context in which facts are stored. They must not bring back a collection
+// that was deleted with their messages.
+type learningKey struct{}
 
 // SearchMemories implements backend.Memories.
 func (m *Manager) SearchMemories(ctx context.Context, collection string, q api.MemoryQuery) ([]backend.MemoryHit, error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/engine"
 	"github.com/vectord/vectord/flags"
 	"github.com/vectord/vectord/internal/admission"
@@ -179,6 +180,9 @@ func (n *Node) open(c *Config) (err error) {
 	db := engine.Options{Process: n.process, Gate: n.gate, Embedders: models, Flags: set}
 	tasks := replica.TaskOptions{Options: scheduler.Options{Embedder: routingModels(models), Flags: tagFlags{set}, Logger: c.Logger,
 		MemoryLimit: c.MemoryLimit, Quotas: &n.quotas}}
+	tasks.CreateFor = func(ctx context.Context, collection string, memories []api.Memory, failure error) error {
+		return n.memories.CreateFor(ctx, collection, memories, failure) // no request comes before it is set
+	}
 	if len(c.WebhookURLs) > 0 {
 		urls, err := parseAllowed("webhook", c.WebhookURLs)
 		if err != nil {
