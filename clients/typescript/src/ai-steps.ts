@@ -1,9 +1,9 @@
 import {type Adapted, adapted, type Recorder} from './adapters.js';
 import type {Attempt} from './attempt.js';
+import {isFromFirstRelease} from './cache.js';
 import {digestNow} from './digest.js';
 import {Fail, type RunningTask, type StepContext, StepFailed, type StepOptions} from './index.js';
 import {byteLength, shorten} from './limits.js';
-import {isFromFirstRelease} from './signatures.js';
 
 /** The parts of a running task that an agent needs, whatever the types of its worker. */
 export type Task = Pick<RunningTask, 'id' | 'step' | 'ask' | 'stream' | 'log' | 'signal' | 'currentStep' | 'canHaveSteps' | 'hasStep' | 'park'>;

@@ -41,6 +41,14 @@ export interface StoredStep {
 
 export const hasEnded = ({status}: StoredStep): boolean => status !== 'running' && status !== 'waiting';
 
+/**
+ * Reports whether a step lacks all that this library stores with it. Its `version` and `order` say
+ * nothing, because a new server sets them for an old worker, too. A task's first wait looks the same.
+ */
+export function isFromFirstRelease({kind, type, signature, after, beside}: StoredStep): boolean {
+    return !signature && !after && !beside && !(kind === 'function' && type);
+}
+
 /** Reports whether a step is a question that the function has not named. */
 export function isUnnamedQuestion({kind, name, within}: StoredStep): boolean {
     return kind === 'question' && (within ? name.split(separator).at(-1)! : name).startsWith(askPrefix);
@@ -102,7 +110,7 @@ export class KnownSteps {
     }
 
     private add({input, question, ...step}: StoredStep & {input?: unknown; question?: unknown}): StoredStep {
-        if (input !== undefined && step.kind === 'function' && !step.version) step.shownInput = canonical(input);
+        if (input !== undefined && step.kind === 'function' && isFromFirstRelease(step)) step.shownInput = canonical(input);
         this.remove(step.name);
         this.byName.set(step.name, step);
         this.bytes += sizeOf(step);

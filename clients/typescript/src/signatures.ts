@@ -3,7 +3,7 @@
  * that now has another input, and a new step that is a finished one under another name.
  */
 
-import {hasEnded, type StoredStep} from './cache.js';
+import {hasEnded, isFromFirstRelease, type StoredStep} from './cache.js';
 import {digest} from './digest.js';
 import {canonical, stringify} from './json.js';
 import {encode, inputBytesMax} from './limits.js';
@@ -96,9 +96,6 @@ export function doubtAbout(name: string, twins: readonly StoredStep[], turns: Tu
     const twin = certain ?? twins[0];
     return twin && {step: name, message: explain(stringify(ownNameOf(twin))), isCertain: certain !== undefined};
 }
-
-/** The steps of the first release have no signature, no version and no group. */
-export const isFromFirstRelease = ({signature, version}: StoredStep): boolean => !signature && !version;
 
 /** An outer step that has not ended has acted through its inner steps. */
 export const hasActed = (step: StoredStep): boolean => hasEnded(step) || step.kind === 'task' || step.hasInner === true;

@@ -1,4 +1,4 @@
-import {hasEnded, isUnnamedQuestion, type StoredStep} from './cache.js';
+import {hasEnded, isFromFirstRelease, isUnnamedQuestion, type StoredStep} from './cache.js';
 import {soon} from './duration.js';
 import {stringify} from './json.js';
 
@@ -164,7 +164,8 @@ export class Turns {
 
         // Neither the steps of the first release nor the waits for children have stored their groups.
         const groups = this.groupNames(steps);
-        const isSequential = groups.length === 0 && step.kind !== 'task' && (step.order !== undefined || !isStored(step));
+        const knowsGroups = !isStored(step) || (step.kind !== 'task' && step.order !== undefined && !isFromFirstRelease(step));
+        const isSequential = knowsGroups && groups.length === 0;
         const isAlone = this.open.size <= 1 && this.preparing === 0 && !this.isDriving && !this.timer;
         if (!isSequential || !isAlone) return this.enqueue({ended: {operation, step}, rank: step.rank!, isStored: isStored(step), groups});
 

@@ -29,6 +29,8 @@ async function build() {
 export const firstRelease = {
     /** The options of a test that needs it. */
     options: {skip: !hasCommit && `this clone lacks the commit ${commit}`},
+    /** Returns what its package exports. */
+    client: async () => import(join(await (building ??= build()), 'dist/index.js')),
     /** Returns the path of a program of the folder fixtures, whose imports of vectord get that client. */
     fixture: async (name) => join(await (building ??= build()), 'fixtures', name),
 };

@@ -3,8 +3,9 @@
 import assert from 'node:assert/strict';
 import {test} from 'node:test';
 import {setTimeout as delay} from 'node:timers/promises';
-import {gate} from './server.js';
-import {client, deploy, errorOf, newQueue, settled, start, useServer} from './tasks.js';
+import {firstRelease} from './first-release.js';
+import {gate, quiet, startWorker} from './server.js';
+import {client, deploy, errorOf, newQueue, server, settled, start, useServer} from './tasks.js';
 
 useServer();
 
@@ -201,4 +202,31 @@ test('long: a race that has lost its winner does not ship again', async (t) => {
         await task.sleep('replay', 1);
     });
     assert.deepEqual([Boolean((await settled(id)).parked), shipped], [true, ['quick']]);
+});
+
+test('long: the steps that a worker of the first release has stored are not paid again', {...firstRelease.options, concurrency: true}, async (t) => {
+    const {Worker} = await firstRelease.client();
+    const f = (name, want) => t.test(name, async (t) => {
+        const [queue, slow, paid] = [await newQueue(), gate(), []];
+        const code = (name) => async (task) => {
+            const winner = await Promise.race([task.step('slow', () => slow.opened), task.step('fast', () => 'fast')]);
+            await task.step(name, () => paid.push(winner), {input: {winner}});
+            slow.open('slow');
+            await task.ask('Done?');
+            return winner;
+        };
+
+        const old = new Worker(queue, {url: server.url, log: quiet, version: '1'});
+        old.task('main', (_, task) => code('charge')(task));
+        startWorker(t, old);
+        const id = await client.tasks.submit(queue, null, {type: 'main'});
+        await settled(id);
+        await old.stop();
+        await client.tasks.answer(id, 'yes');
+
+        deploy(t, queue, '2', code(name));
+        const {parked, result} = await settled(id);
+        assert.deepEqual([parked ? 'parked' : result, paid], [want, ['fast']]);
+    });
+    await Promise.all([f('charge', 'fast'), f('pay', 'parked')]);
 });
