@@ -462,7 +462,7 @@ test('long: the same code gets no answer to another question', {concurrency: tru
     ]);
 });
 
-test('new code goes on with a stored run, or is parked before it pays', async (t) => {
+test('long: new code goes on with a stored run, or is parked before it pays', async (t) => {
     const f = async (runs, want) => {
         const [queue, model] = [await newQueue(), echoModel()];
         const code = (list) => async (task) => {
