@@ -78,7 +78,7 @@ func (c *clientConn) Read(p []byte) (int, error) {
 }
 
 // closeIfUnused closes the connection soon after serving has ended, unless the client has sent
-// something by then.
+// something.
 func (c *clientConn) closeIfUnused(serving context.Context) {
 	c.unwatch = context.AfterFunc(serving, func() {
 		if c.used.Load() {
