@@ -422,10 +422,11 @@ async def hooks_change_the_run(task: Task) -> Any:
         return dataclasses.replace(request, messages=[*request.messages, hint])
 
     async def guard(ctx: RunContext[Any], *, args: Any, **_: Any) -> Any:
+        await asyncio.sleep(0)
+        ctx.enqueue(f"About {args['item']}.")  # while the hook of the other call runs
         if await apay(args["item"]) == "gold":
             raise SkipToolExecution({"refused": ["gold"]})
         args["item"] = "green tea"
-        ctx.enqueue("Hurry.")
         return args
 
     async def redact(ctx: RunContext[Any], *, response: ModelResponse, **_: Any) -> ModelResponse:

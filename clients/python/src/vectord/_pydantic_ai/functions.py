@@ -92,11 +92,41 @@ def stored_hook(hook: Function, name: str, owner: object) -> Function:
             return await function()
 
         label = f"hook {name} {kwargs['call'].tool_call_id}" if "call" in kwargs else f"hook {name}"
-        arguments = [*args, *kwargs.values(), ctx.messages, ctx.pending_messages]
-        one = _hooks.Hook(function, arguments, owner, _RESOURCES, _SIGNALS, passes_variables=".before_" in name)
-        return await _hooks.once(one, running.tracker, functools.partial(call, ctx, label))
+        queue = _Queue(ctx)
+        arguments = [*args, *kwargs.values(), ctx.messages, queue.own]
+        watched = functools.partial(queue.watch, function)
+        one = _hooks.Hook(watched, arguments, owner, _RESOURCES, _SIGNALS, passes_variables=".before_" in name)
+        try:
+            return await _hooks.once(one, running.tracker, functools.partial(call, ctx, label))
+        finally:
+            queue.restore()
 
     return step
+
+
+class _Queue:
+    """The messages that a hook enqueues. Parallel calls of tools share the run's queue."""
+
+    def __init__(self, ctx: RunContext[Any]) -> None:
+        self._all: Any = ctx.pending_messages
+        self._order = ctx._tool_call_order()  # pyright: ignore[reportPrivateUsage]
+        self._has_run = False
+        self.own: list[Any] = self._all if self._order is None else []
+
+    async def watch(self, hook: steps.Body) -> Any:
+        if self._order is None:
+            return await hook()
+
+        before, self._has_run = {one.enqueue_id for one in self._all}, True
+        try:
+            return await hook()
+        finally:
+            new = (one for one in self._all if one.enqueue_id not in before)
+            self.own += [one for one in new if self._all._call_order.get(one.enqueue_id) == self._order]
+
+    def restore(self) -> None:
+        for message in () if self._order is None or self._has_run else self.own:
+            self._all.append_in_call_order(message, self._order)
 
 
 def is_in_run() -> bool:
