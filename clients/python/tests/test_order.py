@@ -5,8 +5,10 @@ import asyncio
 import collections
 import itertools
 import random
+import uuid
 from collections.abc import Awaitable, Callable
 
+import httpx
 import pytest
 from conftest import eventually
 from test_steps import end_of, worker_of
@@ -187,3 +189,34 @@ def test_rerun_of_one_step_in_a_pool(client: vectord.Client, queue: str) -> None
         client.tasks.rerun(id, "a0", keep_later=True)
         assert end_of(client, id).status == "completed"
     assert paid[6:] == ["a0"]
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize(("name", "order", "paid"), [("charge", 7, []), ("charge card", 7, None), ("notify", 8, [8])])
+def test_steps_of_the_first_release(
+    client: vectord.Client, server: vectord.Server, queue: str, name: str, order: int, paid: list[int] | None
+) -> None:
+    """Its workers send no signatures, but this server gives their steps a version and an order."""
+
+    def call(method: str, path: str, **body: object) -> dict:
+        return httpx.request(method, server.url + path, json=body).raise_for_status().json()["result"]
+
+    agent = f"old-{uuid.uuid4()}"
+    queue = queue.replace(" ", "-")
+    id = client.tasks.submit(queue)
+    call("PUT", f"/agents/{agent}", queues=[queue], version="old")
+    lease = call("POST", "/tasks/lease", agent_id=agent)["tasks"][0]["lease_id"]
+    call("POST", f"/tasks/{id}/heartbeat", lease_id=lease, steps=[{"name": "charge", "input": {"order": 7}}])
+    call("POST", f"/tasks/{id}/release", lease_id=lease)
+    call("DELETE", f"/agents/{agent}")
+    calls: list[int] = []
+
+    def charge(order: int) -> None:
+        calls.append(order)
+
+    def main(task: vectord.RunningTask) -> None:
+        task.step(name, charge, order)
+
+    with worker_of(queue, main):
+        eventually("an end", lambda: (task := client.tasks.get(id)).parked or task.status == "completed")
+    assert (None if client.tasks.get(id).parked else calls) == paid

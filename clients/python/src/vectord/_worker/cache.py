@@ -48,7 +48,7 @@ class Stored(msgspec.Struct, eq=False, gc=False):
     signature: str = ""
     version: str = ""
     input: msgspec.Raw = _NO_INPUT
-    """Kept only for a step without a version, which has no signature either."""
+    """Kept only for a step without a signature."""
     fits: bool = False
     """A run has found that no field of its result was renamed."""
 
@@ -106,7 +106,7 @@ class Known:
     def _add(self, step: Stored) -> None:
         self._remove(step.name)
         step.result = step.result.copy()  # otherwise it keeps the whole page in memory
-        step.input = _NO_INPUT if step.version else step.input.copy()
+        step.input = _NO_INPUT if step.signature else step.input.copy()
         self.by_name[step.name] = step
         if step.within:
             self.inner.setdefault(step.within, set()).add(step.name)

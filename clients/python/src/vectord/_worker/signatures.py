@@ -18,7 +18,9 @@ from .._values import fields_of, is_number_class, plain_number
 from .inputs import by_names
 
 ALL = "*"  # in `ignore`
-SKIPPABLE = "-"  # stands for the signature of a step that a replay need not reach
+# These stand for the signatures of an adapter's own steps. Only the first release has stored none.
+OF_ADAPTER = "+"
+SKIPPABLE = "-"  # a replay need not reach the step
 _PARTLY = "?"  # ends a signature whose digest does not cover the whole input
 
 _encode_plain = msgspec.json.Encoder(order="sorted").encode

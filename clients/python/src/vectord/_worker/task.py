@@ -279,7 +279,10 @@ class BaseTask:
         step = self._journal.begin(operation, undo=policy.undo or is_cleaning_up())
         if isinstance(step, Step):
             step.input = shown
-            step.signature = signature.text if signature else signatures.SKIPPABLE if self._journal.may_be_skipped() else ""
+            if signature is not None:
+                step.signature = signature.text
+            else:
+                step.signature = signatures.SKIPPABLE if self._journal.may_be_skipped() else signatures.OF_ADAPTER
             self._journal.began_in_branch |= self._leased.undoing and self._is_helper()
         return step
 

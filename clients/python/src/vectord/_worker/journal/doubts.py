@@ -70,7 +70,7 @@ class Doubts(RunState):
         if signature is not None and not signature.is_new and self._stored:
             yield from self._until_twins_are_reached(operation, signature.text, shown, loop)
         if turns.peers is not None:
-            yield from self._until_order_is_harmless(operation, signature.text if signature else "", loop)
+            yield from self._until_order_is_harmless(operation, signature.text if signature else signatures.OF_ADAPTER, loop)
         if takes_turns and changes != turns.changes:
             yield from turns.until_beginning(operation, loop)
 
@@ -140,14 +140,14 @@ class Doubts(RunState):
             is_shared = any(step.name not in turns.unreached and step.name not in self._mismatched for step in twins)
             twins = [] if is_shared else [step for step in twins if step.version != self.version]
 
-        # The first release has stored no signatures and no versions.
+        # The first release has stored no signatures.
         kind = "task" if shown is CHILD else "function"
-        earlier = (step for step in turns.with_signature("") if not step.version and step.kind == kind and self._is_paid(step))
+        earlier = (step for step in turns.with_signature("") if step.kind == kind and self._is_paid(step))
         return twins + [step for step in earlier if shown is CHILD or bytes(step.input) == (shown or b"")]
 
     def _is_gone(self, twin: Stored, turns: Turns) -> bool:
         """Reports whether it is clear without waiting that no other branch will reach a step."""
-        return twin.version not in ("", self.version) and not turns.is_in_group(twin)
+        return bool(twin.signature) and twin.version != self.version and not turns.is_in_group(twin)
 
     def _until_order_is_harmless(self, operation: Operation, signature: str, loop: Loop) -> Pauses:
         """Outcomes have left their order. That was harmless if the run still reaches all its steps.
