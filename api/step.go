@@ -297,7 +297,7 @@ type Step struct {
 	StepPlace
 	Version string `json:"version,omitempty"` // of the agent that has last stored the step
 	// Order sorts the ended steps as the function gets their outcomes. EndedAt and then Number decide
-	// between equal ones. A wait that ends during an attempt follows the function steps of that attempt.
+	// between equal ones. A wait that ends during an attempt follows that attempt's function steps.
 	// It is 0 for the steps that the first release has ended.
 	Order int64 `json:"order,omitzero"`
 

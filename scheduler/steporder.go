@@ -9,8 +9,8 @@ import (
 
 // This file records in which order a function gets the outcomes of its steps, so that a replay can
 // keep that order. A function gets the outcome of a function step when the agent has reported it.
-// It gets that of a wait only in its next attempt, however early the wait has ended. So each attempt
-// has a range of orders: its function steps count from the beginning, and all waits share the end.
+// It gets that of a wait only in its next attempt, however early the wait has ended. So each
+// attempt has a range of orders: its function steps count from the start, and waits share the end.
 
 // ordersPerAttempt is the length of that range. An attempt ends at most api.MaxSteps steps.
 const ordersPerAttempt = 10 * api.MaxSteps
@@ -25,8 +25,8 @@ func (t *task) beginOrdering() {
 	w.LastOrder = max(w.LastOrder, firstOrder(t.Attempt))
 }
 
-// nextOrder returns the order of a step that ends now, or 0 if the task has none yet. The history of
-// the task must be loaded. For a function step, the caller saves the task.
+// nextOrder returns the order of a step that ends now, or 0 if the task has none yet. The history
+// of the task must be loaded. For a function step, the caller saves the task.
 func (t *task) nextOrder(kind api.StepKind) int64 {
 	switch w := t.Work; {
 	case w == nil || w.LastOrder == 0:

@@ -24,8 +24,8 @@ type Work struct {
 	Stream, Log                Tail
 	Sent                       int // items of output that have come under the current lease
 	Epoch                      int // see api.Task.StepsEpoch
-	// LastOrder is at least the api.Step.Order of every function step. It is 0 until the task has had a
-	// Call that is Placed, and its steps get no order until then.
+	// LastOrder is at least the api.Step.Order of every function step. It is 0 until the task has had
+	// a Call that is Placed, and its steps get no order until then.
 	LastOrder int64
 	// Reordered is the attempt after which an outcome was last taken back. It needs a LastOrder.
 	Reordered int
