@@ -57,6 +57,9 @@ func (k *knownSteps) update(t *api.Task) (known []api.StepRange, complete bool) 
 }
 
 func (k *knownSteps) add(step api.Step) {
+	if step.Signature == "" && isFinished(&step) {
+		step.Signature = string(standIn(step.Kind, step.Input))
+	}
 	step.Input, step.Question = nil, nil
 	if k.newest == nil || step.Number >= k.newest.Number {
 		k.newest = &step

@@ -80,3 +80,25 @@ func Example() {
 	// planning tides
 	// completed "page of a.example, page of b.example"
 }
+
+type Order struct {
+	Cents  int       `json:"cents"`
+	SentAt time.Time `json:"sent_at"`
+}
+
+func charge(_ context.Context, order Order) (string, error) {
+	return fmt.Sprint("paid ", order.Cents), nil
+}
+
+func pay(ctx context.Context, order Order) (string, error) {
+	return worker.Step(ctx, "charge card", func(ctx context.Context) (string, error) {
+		return charge(ctx, order)
+	}, worker.StepOptions{Input: order, Ignore: []string{"sent_at"}, RenamedFrom: "charge"})
+}
+
+// The step of pay was called "charge" in earlier code. Its input has a time that may differ between
+// runs.
+func ExampleStepOptions() {
+	w := worker.New(nil, worker.Options{Queues: []string{"orders"}})
+	worker.Register(w, api.Function{Name: "pay"}, pay)
+}

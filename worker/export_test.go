@@ -6,3 +6,8 @@ import "time"
 func (w *Worker) Impatient(abandonedMax int64) {
 	w.interruptGrace, w.abandonedMax = time.Millisecond, abandonedMax
 }
+
+// SetPatience changes how long the replays of w wait for unreached steps.
+func (w *Worker) SetPatience(order, park time.Duration) {
+	w.orderPatience, w.parkPatience = order, park
+}

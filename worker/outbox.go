@@ -49,27 +49,35 @@ type storedStep struct {
 	retryIn time.Duration // until the next try of a function; 0: there is none
 }
 
-// add adds a step of about the given size. It returns its heartbeat, and how many children are
-// before it.
-func (o *outbox) add(step api.NewStep, bytes int) (h *heartbeat, children int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	h = o.open(bytes)
-	h.call.Steps, children = append(h.call.Steps, step), h.children
-	if step.Task != nil {
-		h.children++
-	}
-	return h, children
+// sentStep is a step on its way to the server.
+type sentStep struct {
+	heartbeat *heartbeat
+	name      string
+	child     int // its index among the children of the heartbeat; -1: it is none
 }
 
-// addStep is like add, but returns once the step is durable.
-func (o *outbox) addStep(step api.NewStep, bytes int) (stored storedStep, err error) {
-	h, children := o.add(step, bytes)
-	<-h.done
-	if h.err == nil && step.Task != nil {
-		stored.child = h.outcome.Tasks[children]
+// add adds a step of about the given size.
+func (o *outbox) add(step api.NewStep, bytes int) sentStep {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	h := o.open(bytes)
+	h.call.Steps = append(h.call.Steps, step)
+	sent := sentStep{h, step.Name, -1}
+	if step.Task != nil {
+		sent.child = h.children
+		h.children++
 	}
-	stored.retryIn = time.Duration(h.outcome.RetryInMS[step.Name]) * time.Millisecond
+	return sent
+}
+
+// await returns once the step is durable.
+func (s sentStep) await() (stored storedStep, err error) {
+	h := s.heartbeat
+	<-h.done
+	if h.err == nil && s.child >= 0 {
+		stored.child = h.outcome.Tasks[s.child]
+	}
+	stored.retryIn = time.Duration(h.outcome.RetryInMS[s.name]) * time.Millisecond
 	return stored, h.err
 }
 

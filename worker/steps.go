@@ -33,8 +33,20 @@ type StepOptions struct {
 	Timeout    time.Duration // ends the context of each try; 0: never
 	// Undo lets the step run after its task was cancelled or has passed its deadline. Other steps and
 	// all waits then return [ErrCancelled].
-	Undo  bool
-	Input any // that the console shows with the step, if its JSON has at most 8 KiB
+	Undo bool
+
+	// Input is what the function of the step works on. If the same version of the code gives a
+	// finished step another input, the task is parked. The console shows up to 8 KiB of JSON. An input
+	// that JSON cannot hold, for example one with an unexported field, counts as none.
+	Input any
+	// Ignore names fields in the JSON of Input that may differ between runs, such as a time.
+	Ignore []string
+	// RenamedFrom is the name that the step had in earlier code. A task that has only the old name
+	// goes on with that step, and with its [IdempotencyKey].
+	RenamedFrom string
+	// New says that the step is no renamed one, although it has the function and the input of a
+	// finished step that the run has not reached. Without it, such a step parks the task.
+	New bool
 }
 
 // Step calls fn and stores its outcome. A later run of the function gets the stored outcome without
@@ -68,14 +80,22 @@ func Step[T any](ctx context.Context, name string, fn func(context.Context) (T, 
 	if o.Retries < NoRetries || o.Backoff < 0 || o.MaxBackoff < 0 || o.Timeout < 0 {
 		return value, failf(codeInvalidStep, "the step %q has a negative option", name)
 	}
-	stored, err := s.begin(ctx, name, api.StepFunction, o.Undo)
+	c, err := s.claimOfStep(name, fn, &o)
+	if err != nil {
+		return value, err
+	}
+
+	op := s.enter(c.name)
+	defer op.leave()
+	stored, err := op.begin(ctx, c)
 	if err != nil {
 		return value, err
 	}
 	if stored.Status.Ended() {
-		return storedOutcome[T](s.task, stored)
+		return outcomeOf[T](ctx, op, stored)
 	}
-	r := stepRun{t: s.task, options: o, step: stored, call: func(ctx context.Context) (json.RawMessage, error) {
+
+	r := stepRun{t: s.task, op: op, claim: c, options: o, step: stored, call: func(ctx context.Context) (json.RawMessage, error) {
 		result, err := fn(ctx)
 		if err != nil {
 			return nil, err
@@ -108,20 +128,25 @@ func only[O any](options []O) (o O, err error) {
 // stepRun makes the tries of a function step that has not ended.
 type stepRun struct {
 	t       *task
+	op      *operation
+	claim   *claim
 	options StepOptions
 	call    func(context.Context) (json.RawMessage, error)
 	step    *api.Step   // as far as the server knows it
 	report  api.NewStep // the fields that all reports have
 }
 
-// run returns nil once the step has ended.
+// run returns nil once the step has ended, and its outcome has the turn.
 func (r *stepRun) run(ctx context.Context) error {
 	suspend, err := r.tries(ctx)
 	r.t.idle()
 	if suspend {
-		return r.t.suspend(ctx, r.step.Name)
+		return r.op.suspend(ctx, r.step.Name)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return r.op.awaitFresh(ctx)
 }
 
 func (r *stepRun) tries(caller context.Context) (suspend bool, err error) {
@@ -132,9 +157,7 @@ func (r *stepRun) tries(caller context.Context) (suspend bool, err error) {
 	ctx, cancel := t.stepContext(caller, name)
 	defer cancel()
 	r.report = api.NewStep{Name: name, Handles: t.unhandled()}
-	if r.options.Input != nil {
-		r.report.Input, _ = encodeAtMost("input", r.options.Input, api.MaxStepInputBytes) // it is only for show
-	}
+	r.report.Input = r.claim.shown
 	limited := slices.ContainsFunc(t.info.LimitedSteps, func(pattern string) bool { return api.MatchesStep(pattern, name) })
 	if deadline, ok := caller.Deadline(); ok && !r.options.Undo && !time.Now().Before(deadline) {
 		return false, r.giveUp(context.DeadlineExceeded)
@@ -218,6 +241,9 @@ func (r *stepRun) announceLater(announce bool) (stop func()) {
 	send := func() {
 		once.Do(func() {
 			report.DurationMS = time.Since(started).Milliseconds()
+			r.t.mu.Lock()
+			defer r.t.mu.Unlock()
+			report.StepPlace = r.op.place(r.claim)
 			r.t.outbox.add(report, len(report.Input))
 		})
 	}
@@ -241,7 +267,7 @@ func (r *stepRun) newStep(try api.StepTry) api.NewStep {
 // store reports a try, and returns the backoff before the next one. Without a backoff, the step
 // gets the given status.
 func (r *stepRun) store(try api.StepTry, status api.StepStatus) (backoff time.Duration, err error) {
-	stored, err := r.t.storeStep(r.newStep(try), len(try.Result)+len(r.report.Input))
+	stored, err := r.op.storeStep(r.newStep(try), r.claim, len(try.Result)+len(r.report.Input))
 	if err == nil && stored.retryIn == 0 && status != "" {
 		r.step.Status, r.step.Result, r.step.Error = status, try.Result, try.Error
 	}
@@ -256,7 +282,7 @@ func (t *task) stepContext(caller context.Context, name string) (_ context.Conte
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		// After a suspension, a plain cancel is from the deferred calls of the returning function.
-		if errors.Is(context.Cause(caller), context.Canceled) && !t.suspended {
+		if errors.Is(context.Cause(caller), context.Canceled) && !t.isSuspended {
 			cancel(nil)
 		}
 	})
@@ -287,7 +313,6 @@ func IdempotencyKey(ctx context.Context) string {
 // result does not fit, the task is parked.
 func storedOutcome[T any](t *task, step *api.Step) (value T, err error) {
 	if step.Status != api.StepCompleted {
-		t.awaitEarlierErrors(step)
 		return value, t.raise(step)
 	}
 	value, err = decode[T](step.Result)

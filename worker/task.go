@@ -24,6 +24,7 @@ const renewalsPerLease = 3
 type task struct {
 	w    *Worker
 	info api.Task
+	salt string // for the digests in signatures
 
 	// lease ends when nothing can be stored any more. It limits the requests of the task.
 	lease    context.Context
@@ -42,8 +43,8 @@ type task struct {
 }
 
 func newTask(life context.Context, w *Worker, info api.Task) *task {
-	t := &task{w: w, info: info}
-	t.used, t.asked, t.waitFor = map[string]bool{}, map[string]int{}, map[string]bool{}
+	t := &task{w: w, info: info, salt: info.ID.String()}
+	t.used, t.asked, t.waitFor = map[string]bool{}, map[string]int{}, map[string]int{}
 	t.lease, t.endLease = context.WithCancelCause(life)
 	t.ctx, t.interrupt = context.WithCancelCause(t.lease)
 	t.outbox.send = t.store
@@ -159,7 +160,7 @@ func (t *task) load() error {
 	known, complete := steps.update(&t.info)
 	for more, after := !complete, 0; more; more = after > 0 {
 		err := t.w.retry(t.ctx, func(ctx context.Context) error {
-			page, next, err := t.w.db.Tasks().Steps(ctx, t.info.ID, api.StepList{After: after, Known: known})
+			page, next, err := t.w.db.Tasks().Steps(ctx, t.info.ID, api.StepList{After: after, Known: known, Attempt: t.info.Attempt})
 			if err != nil {
 				return err
 			}
@@ -176,7 +177,7 @@ func (t *task) load() error {
 	t.known = steps
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.replay(steps.byName)
+	t.replay(steps.byName, t.w.options.Version)
 	return nil
 }
 
@@ -230,7 +231,11 @@ func (t *task) finish(call api.TaskCall) api.TaskCall {
 func (t *task) end() chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.ended = true
+	t.hasEnded = true
+	t.advance()
+	if t.timer != nil {
+		t.timer.Stop()
+	}
 	return t.quiet
 }
 
@@ -380,7 +385,7 @@ func addEffect(ctx context.Context, add func(*task) error) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.ended {
+	if s.hasEnded {
 		return errEnded
 	}
 	return add(s.task)

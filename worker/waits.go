@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,8 +16,9 @@ import (
 const askPrefix = "ask "
 
 // open returns a step that is no function. It stores the step unless an earlier run has done so.
-func (t *task) open(ctx context.Context, n api.NewStep, bytes int) (*api.Step, error) {
-	step, err := t.begin(ctx, n.Name, n.Kind(), false)
+func (op *operation) open(ctx context.Context, n api.NewStep, c *claim, bytes int) (*api.Step, error) {
+	t := op.t
+	step, err := op.begin(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -30,11 +30,17 @@ func (t *task) open(ctx context.Context, n api.NewStep, bytes int) (*api.Step, e
 		}
 		return step, nil
 	}
+
 	defer t.idle()
 	n.Handles = t.unhandled()
-	stored, err := t.storeStep(n, bytes)
+	stored, err := op.storeStep(n, c, bytes)
 	step.TaskID = stored.child
 	return step, err
+}
+
+// openWait is open for a step that is no child.
+func (op *operation) openWait(ctx context.Context, n api.NewStep) (*api.Step, error) {
+	return op.open(ctx, n, &claim{name: n.Name, kind: n.Kind()}, len(n.Question))
 }
 
 // await returns the outcome of a step that is no function, or makes the task wait for it.
@@ -44,14 +50,28 @@ func await[T any](ctx context.Context, n api.NewStep) (value T, err error) {
 		return value, err
 	}
 	for name, number := n.Name, 2; ; number++ {
-		step, err := t.open(ctx, n, len(n.Question))
-		if err != nil {
+		again := laterName(name, number)
+		value, refused, err := awaitOnce[T](ctx, t, n, again)
+		if !refused {
 			return value, err
 		}
-		if n.Name = laterName(name, number); !passesOver[T](t, step, n.Name) {
-			return outcomeOf[T](ctx, t, step)
-		}
+		n.Name = again
 	}
+}
+
+// awaitOnce is await for one message or answer. It may refuse one of another type.
+func awaitOnce[T any](ctx context.Context, t *task, n api.NewStep, again string) (value T, refused bool, err error) {
+	op := t.enter(n.Name)
+	defer op.leave()
+	step, err := op.openWait(ctx, n)
+	if err != nil {
+		return value, false, err
+	}
+	if passesOver[T](t, step, again) {
+		return value, true, nil
+	}
+	value, err = outcomeOf[T](ctx, op, step)
+	return value, false, err
 }
 
 // passesOver reports whether a message or an answer is refused, so that the step again waits anew.
@@ -82,14 +102,19 @@ func laterName(name string, number int) string {
 	return fmt.Sprint(digest(name), " again ", number)
 }
 
-func outcomeOf[T any](ctx context.Context, t *task, step *api.Step) (value T, err error) {
+// outcomeOf returns the outcome of a step when it has its turn, or makes the task wait for the
+// step.
+func outcomeOf[T any](ctx context.Context, op *operation, step *api.Step) (value T, err error) {
 	switch {
 	case step.Status.Ended():
-		return storedOutcome[T](t, step)
-	case t.info.Undoing:
-		return value, t.stopLastRun()
+		if err := op.awaitStored(ctx, step); err != nil {
+			return value, err
+		}
+		return storedOutcome[T](op.t, step)
+	case op.t.info.Undoing:
+		return value, op.t.stopLastRun()
 	}
-	return value, t.suspend(ctx, step.Name)
+	return value, op.suspend(ctx, step.Name)
 }
 
 // Sleep returns nil if d has passed since the first run that reached this step. Otherwise it
@@ -184,35 +209,51 @@ func First[T any](ctx context.Context, name string, waits ...Wait) (key string, 
 		return "", value, failf(codeInvalidStep, "the step %q waits for nothing", name)
 	}
 	for race, number := name, 2; ; number++ {
-		w, step, err := t.race(ctx, race, waits)
-		if err != nil {
-			return "", value, err
+		again := laterName(name, number)
+		key, value, refused, err := firstOnce[T](ctx, t, race, again, waits)
+		if !refused {
+			return key, value, err
 		}
-		if w.Child.Name != "" {
-			results, err := Gather[T](ctx, w.Child)
-			if err != nil {
-				return w.Key, value, err
-			}
-			return w.Key, results[0], nil
-		}
-		if race = laterName(name, number); !passesOver[T](t, step, race) {
-			value, err = outcomeOf[T](ctx, t, step)
-			return w.Key, value, err
-		}
+		race = again
 	}
 }
 
+// firstOnce is First for one race. It may refuse a message or an answer of another type.
+func firstOnce[T any](ctx context.Context, t *task, name, again string, waits []Wait) (key string, value T, refused bool, err error) {
+	op := t.enter(name)
+	defer op.leave()
+	w, step, err := op.race(ctx, waits)
+	if err != nil {
+		return "", value, false, err
+	}
+
+	switch {
+	case w.Child.Name != "":
+		value, err = single(gather[T](ctx, op, w.Child))
+	case passesOver[T](t, step, again):
+		refused = true
+	default:
+		value, err = outcomeOf[T](ctx, op, step)
+	}
+	return w.Key, value, refused, err
+}
+
 // race returns the wait that has ended first, and its step.
-func (t *task) race(ctx context.Context, name string, waits []Wait) (_ *Wait, _ *api.Step, err error) {
+func (op *operation) race(ctx context.Context, waits []Wait) (_ *Wait, _ *api.Step, err error) {
+	t, name := op.t, op.name
 	race := api.NewStep{Name: name}
 	members := make([]*api.Step, len(waits))
 	for i := range waits {
-		if members[i], err = t.openMember(ctx, name, &waits[i]); err != nil {
+		if members[i], err = op.openMember(ctx, &waits[i]); err != nil {
 			return nil, nil, err
 		}
 		race.Race = append(race.Race, members[i].Name)
 	}
-	winner, err := await[string](ctx, race)
+	step, err := op.openWait(ctx, race)
+	if err != nil {
+		return nil, nil, err
+	}
+	winner, err := outcomeOf[string](ctx, op, step)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -224,7 +265,7 @@ func (t *task) race(ctx context.Context, name string, waits []Wait) (_ *Wait, _ 
 	return nil, nil, t.park(name, "the step %q no longer waits for %q, which came first", name, winner)
 }
 
-func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step, error) {
+func (op *operation) openMember(ctx context.Context, w *Wait) (*api.Step, error) {
 	if w.Child.Name != "" {
 		return &api.Step{Name: w.Child.Name}, nil
 	}
@@ -238,7 +279,7 @@ func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step,
 		n.Audience = w.Audience
 	}
 
-	n.Name = race + "/" + w.Key
+	n.Name = op.name + "/" + w.Key
 	n.Topic = w.Topic
 	n.SleepMS = millis(w.Sleep)
 	if n.Kind() == api.StepFunction { // a time that is over already
@@ -247,99 +288,5 @@ func (t *task) openMember(ctx context.Context, race string, w *Wait) (*api.Step,
 	if err := n.Check(); err != nil {
 		return nil, &Fail{Code: codeInvalidStep, Err: err}
 	}
-	return t.open(ctx, n, len(n.Question))
-}
-
-// Child is a task that [Spawn] has submitted.
-type Child struct {
-	Name string // of its step
-	ID   api.TaskID
-}
-
-// Spawn submits a child task for a function, unless an earlier run has done so under this name. It
-// does not wait for the child; [Gather] does. o may be nil. It has further fields of the task, such
-// as OtherQueue for another queue than the parent's, or a Text instead of the function's name. By
-// default, the child has the fairness key, the priority, the deadline and the trace of its parent.
-func Spawn(ctx context.Context, name, function string, payload any, o *api.NewTask) (Child, error) {
-	t, err := outsideSteps(ctx)
-	child, size, childErr := newChild(function, payload, o)
-	if err := cmp.Or(err, childErr); err != nil {
-		return Child{}, err
-	}
-	step, err := t.open(ctx, api.NewStep{Name: name, Task: &child}, size)
-	if err != nil {
-		return Child{}, err
-	}
-	return Child{name, step.TaskID}, nil
-}
-
-// newChild returns the task for the arguments of Spawn or Submit, and its size as JSON.
-func newChild(function string, payload any, o *api.NewTask) (child api.NewTask, size int, err error) {
-	if o != nil {
-		child = *o
-	}
-	if child.Type != "" || child.Payload != nil {
-		return child, 0, failf(codeInvalidPayload, "the type and the payload of a task are arguments, not options")
-	}
-	child.Type = function
-	if child.Payload, err = encodeAtMost("payload", payload, api.MaxTaskBytes); err != nil {
-		return child, 0, &Fail{Code: codeInvalidPayload, Err: err}
-	}
-	whole, err := encode(child)
-	if err != nil {
-		return child, 0, &Fail{Code: codeInvalidPayload, Err: err}
-	}
-	return child, len(whole), nil
-}
-
-// Gather returns the results of children in their order. Until all of them have ended, it returns
-// [ErrSuspended]. If some have failed, the error joins a [*ChildFailed] for each of them, and the
-// results of the others are valid.
-func Gather[T any](ctx context.Context, children ...Child) ([]T, error) {
-	t, err := outsideSteps(ctx)
-	if err != nil {
-		return nil, err
-	}
-	var open []string
-	var failed []*api.Step
-	for _, child := range children {
-		if step := t.known.byName[child.Name]; step == nil || !step.Status.Ended() {
-			open = append(open, child.Name)
-		} else if step.Status != api.StepCompleted {
-			failed = append(failed, step)
-		}
-	}
-	if len(open) > 0 { // also in a last run, so that children have stopped before their work is undone
-		return nil, t.suspend(ctx, open...)
-	}
-	slices.SortFunc(failed, compareErrors)
-	for _, step := range failed {
-		t.awaitEarlierErrors(step)
-	}
-	results, errs := make([]T, len(children)), make([]error, len(children))
-	for i, child := range children {
-		switch step := t.known.byName[child.Name]; {
-		case step.Status == api.StepCompleted:
-			results[i], errs[i] = storedOutcome[T](t, step)
-		case t.info.Undoing && step.HandledBy == 0:
-			return nil, t.stopLastRun()
-		default:
-			t.saw(step)
-			errs[i] = &ChildFailed{child, *cmp.Or(step.Error, &api.TaskError{Code: codeFailed}), step.Queue != t.info.Queue}
-		}
-	}
-	return results, errors.Join(errs...)
-}
-
-// Call is [Spawn] and [Gather] for one child. To run children side by side, spawn them first.
-func Call[T any](ctx context.Context, name, function string, payload any, o *api.NewTask) (result T, err error) {
-	child, err := Spawn(ctx, name, function, payload, o)
-	if err != nil {
-		return result, err
-	}
-	results, err := Gather[T](ctx, child)
-	if err != nil {
-		return result, err
-	}
-	return results[0], nil
+	return op.openWait(ctx, n)
 }

@@ -16,6 +16,15 @@
 // work that must not be repeated, and retries that work alone.
 // [Retry], [Fail] and [ErrNotForMe] choose what an error means.
 //
+// # Replays
+//
+// Goroutines get the outcomes of their steps and waits one at a time, and in the same order in each
+// run. Go itself decides in which order goroutines start, so do not let that order name a step.
+//
+// New code may add, remove and reorder steps. If a run might repeat a finished step under another
+// name, or would take its outcome for another input, the task is parked before any effect. Its
+// error says which field of [StepOptions] or [ChildOptions] lets it go on.
+//
 // # Waiting
 //
 // If [Sleep], [Gather], [Call], [Ask], [Receive] or [First] must wait, they return [ErrSuspended]
@@ -92,6 +101,8 @@ type Worker struct {
 	known     chan struct{} // see Started
 	cache     *stepCache
 
+	orderPatience  time.Duration
+	parkPatience   time.Duration
 	interruptGrace time.Duration
 	abandonedMax   int64
 	abandoned      atomic.Int64 // functions that were abandoned and still run
@@ -125,7 +136,8 @@ func New(db Database, o Options) *Worker {
 	o.Concurrency, o.Grace = cmp.Or(o.Concurrency, 1), cmp.Or(o.Grace, defaultGrace)
 	o.Logger = cmp.Or(o.Logger, slog.Default()).With("worker", o.Name)
 	return &Worker{db: db, options: o, functions: map[string]function{}, tasks: map[leaseKey]*task{},
-		known: make(chan struct{}), cache: newStepCache(), interruptGrace: interruptGrace, abandonedMax: abandonedMax}
+		known: make(chan struct{}), cache: newStepCache(), orderPatience: orderPatience, parkPatience: parkPatience,
+		interruptGrace: interruptGrace, abandonedMax: abandonedMax}
 }
 
 // programHash returns a hash of the running program's file. If that cannot be read, all such
