@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +21,8 @@ import (
 const (
 	randomPrograms = 40
 	programDepth   = 4
+	randomOrders   = 8 // with crashes, and as many with lags
+	orderDepth     = 3
 	crashesMax     = 6 // in all programs together, because a worker takes time to start
 )
 
@@ -31,28 +34,14 @@ var programSeed = flag.Uint64("seed", 0, "of the random programs; 0: a new one")
 //
 // A step fails in its first calls, and would succeed later. So one that runs again is noticed.
 func runRandomPrograms(s *scene) {
-	seed := cmp.Or(*programSeed, rand.Uint64())
-	s.t.Logf("-seed %d repeats these programs", seed)
-	g := generator{Rand: rand.New(rand.NewPCG(seed, 0))}
-	s.putQueue(`{"max_attempts": 100}`)
-	s.d = &datadriven.TestData{Pos: "random programs", CmdArgs: []datadriven.CmdArg{
-		{Key: "w"}, {Key: "places", Vals: []string{"4"}}, {Key: "restart", Vals: []string{"true"}}}}
-	s.startWorker()
-
+	g := startRandom(s)
 	programs, tasks := make([][]any, randomPrograms), make([]api.NewTask, randomPrograms)
 	for i := range programs {
 		programs[i] = []any{"list", g.program(programDepth), g.program(programDepth)}
 		tasks[i].Payload = asJSON(programs[i])
 	}
-	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, tasks)
-	testutil.Must(s.t, err)
-	for i, one := range submitted {
-		s.eventually(fmt.Sprintf("the end of %s", tasks[i].Payload), func() bool {
-			run, err := s.c.Tasks().Run(s.ctx, one.TaskID, 100*time.Millisecond)
-			testutil.Must(s.t, err)
-			return run.Status.Terminal()
-		})
-		checkProgram(s, one.TaskID, programs[i])
+	for i, id := range runToEnd(s, tasks) {
+		checkProgram(s, id, programs[i])
 	}
 
 	data, _ := os.ReadFile(s.path("notes"))
@@ -64,14 +53,118 @@ func runRandomPrograms(s *scene) {
 	}
 }
 
+// runRandomOrders runs programs whose branches note a shared counter after each outcome. It checks
+// that all runs of a function count alike. The first programs crash. The others have branches that
+// lag in the last run.
+func runRandomOrders(s *scene) {
+	g := startRandom(s)
+	for _, lags := range []bool{false, true} {
+		tasks := make([]api.NewTask, randomOrders)
+		for i := range tasks {
+			gate := g.name()
+			g.lagGate = ""
+			if lags {
+				g.lagGate, g.crashes = gate, crashesMax
+			}
+			branches := []any{"parallel", g.branches(orderDepth), g.branches(orderDepth)}
+			tasks[i].Payload = asJSON([]any{"do", branches, []any{"open", gate}, []any{"sleep", "replay", 1}})
+		}
+		for i, id := range runToEnd(s, tasks) {
+			if task := s.task(id); task.Status != api.TaskCompleted {
+				s.t.Fatalf("the task is %s with %+v\nprogram: %s", task.Status, task.Error, tasks[i].Payload)
+			}
+			checkTurns(s, id, tasks[i].Payload)
+		}
+	}
+}
+
+// checkTurns checks that each run has got the outcomes of a task in their stored order.
+func checkTurns(s *scene, id api.TaskID, program []byte) {
+	steps, _, err := s.c.Tasks().Steps(s.ctx, id, api.StepList{WithoutResults: true})
+	testutil.Must(s.t, err)
+	slices.SortFunc(steps, func(a, b api.Step) int {
+		return cmp.Or(cmp.Compare(a.Order, b.Order), cmp.Compare(a.EndedAt, b.EndedAt), a.Number-b.Number)
+	})
+	notes, err := os.ReadFile(s.path("notes"))
+	testutil.Must(s.t, err)
+
+	for i, step := range steps[:len(steps)-1] { // the last one is "replay"
+		got := regexp.MustCompile(`\["`+step.Name+`",.*`).FindAllString(string(notes), -1)
+		want := fmt.Sprintf(`[%q,"turn %d"]`, step.Name, i+1)
+		if len(got) < 2 || slices.ContainsFunc(got, func(note string) bool { return note != want }) {
+			s.t.Fatalf("the runs have noted %s, want %s at least twice\nprogram: %s\nsteps: %s", got, want, program, asJSON(steps))
+		}
+	}
+}
+
+// startRandom starts a worker for random programs.
+func startRandom(s *scene) *generator {
+	seed := cmp.Or(*programSeed, rand.Uint64())
+	s.t.Logf("-seed %d repeats these programs", seed)
+	s.putQueue(`{"max_attempts": 100}`)
+	s.d = &datadriven.TestData{Pos: "random programs", CmdArgs: []datadriven.CmdArg{
+		{Key: "w"}, {Key: "places", Vals: []string{"4"}}, {Key: "restart", Vals: []string{"true"}}}}
+	s.startWorker()
+	return &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+}
+
+// runToEnd submits tasks, and waits until their runs have ended.
+func runToEnd(s *scene, tasks []api.NewTask) (ids []api.TaskID) {
+	submitted, err := s.c.Tasks().Submit(s.ctx, s.queue, tasks)
+	testutil.Must(s.t, err)
+	for i, one := range submitted {
+		s.eventually(fmt.Sprintf("the end of %s", tasks[i].Payload), func() bool {
+			run, err := s.c.Tasks().Run(s.ctx, one.TaskID, 100*time.Millisecond)
+			testutil.Must(s.t, err)
+			if i := slices.IndexFunc(run.Tasks, func(t api.Task) bool { return t.Parked }); i >= 0 {
+				s.t.Fatalf("a task is parked: %+v", run.Tasks[i].Error)
+			}
+			return run.Status.Terminal()
+		})
+		ids = append(ids, one.TaskID)
+	}
+	return ids
+}
+
 type generator struct {
 	*rand.Rand
 	names, crashes int
+	lagGate        string // lets some branches lag once it is open; empty: none do
+}
+
+func (g *generator) name() string {
+	g.names++
+	return fmt.Sprint("n", g.names)
+}
+
+// branches returns a program in which no error ends a branch.
+func (g *generator) branches(depth int) []any {
+	part := func() []any { return g.branches(depth - 1) }
+	if depth > 0 {
+		switch g.IntN(6) {
+		case 0, 1, 2:
+			return []any{"list", part(), part()}
+		case 3:
+			return []any{"parallel", part(), part()}
+		case 4:
+			return []any{"limit", 2, part(), part(), part()}
+		}
+	}
+
+	name := g.name()
+	var lag any
+	if g.lagGate != "" && g.IntN(3) == 0 {
+		lag = []any{"if", g.lagGate, []any{"pause", 20}, nil}
+	}
+	leaf := []any{"call", name, name}
+	if g.IntN(8) > 0 {
+		leaf = []any{"rescue", g.leaf(name), nil}
+	}
+	return []any{"do", lag, leaf, []any{"show", []any{"list", name, []any{"next", "turn"}}}}
 }
 
 func (g *generator) program(depth int) []any {
-	g.names++
-	name := fmt.Sprint("n", g.names)
+	name := g.name()
 	part := func() []any { return g.program(depth - 1) }
 	if depth == 0 {
 		return g.leaf(name)

@@ -37,6 +37,7 @@ var commands = map[string]func(*scene){
 	"notes":      (*scene).showNotes,
 	"submit":     (*scene).submit,
 	"await":      (*scene).await,
+	"waiting":    (*scene).awaitWaiting,
 	"result":     (*scene).showResults,
 	"attempts":   (*scene).showAttempts,
 	"gap":        (*scene).checkGap,
@@ -205,6 +206,19 @@ func (s *scene) await() {
 	})
 }
 
+// awaitWaiting waits until tasks have a step= and hold no worker.
+func (s *scene) awaitWaiting() {
+	s.each(func(id api.TaskID) string {
+		s.eventually("the step", func() bool {
+			steps, _, err := s.c.Tasks().Steps(s.ctx, id, api.StepList{WithoutResults: true})
+			testutil.Must(s.t, err)
+			return slices.ContainsFunc(steps, func(step api.Step) bool { return step.Name == s.arg("step") })
+		})
+		s.awaitStatus(id, "blocked")
+		return ""
+	})
+}
+
 // showResults waits for tasks and prints how they have ended. code=any hides the code of an error,
 // and step=true adds its step.
 func (s *scene) showResults() {
@@ -335,10 +349,13 @@ func (s *scene) showQuestions() {
 	}
 }
 
-// send sends the input to a task, with a topic=.
+// send sends the input to tasks, with a topic=.
 func (s *scene) send() {
-	_, err := s.c.Tasks().Send(s.ctx, s.id(), api.TaskMessage{Message: []byte(s.d.Input), Topic: s.arg("topic")})
-	testutil.Must(s.t, err)
+	s.each(func(id api.TaskID) string {
+		_, err := s.c.Tasks().Send(s.ctx, id, api.TaskMessage{Message: []byte(s.d.Input), Topic: s.arg("topic")})
+		testutil.Must(s.t, err)
+		return ""
+	})
 }
 
 // rerun runs a task again from a step=.

@@ -12,10 +12,59 @@ function explode(message: string): never {
     throw new Error(message);
 }
 
-async function interpret(script: unknown, task: RunningTask, name: string): Promise<unknown> {
+function pay(to: string): string {
+    append('notes', `${to}\n`);
+    return to;
+}
+
+/** Returns the options that tell the library which step this is. */
+function identity({ignore, renamed_from: renamedFrom, new: isNew}: Record<string, unknown> = {}): object {
+    return Object.fromEntries(Object.entries({ignore, renamedFrom, isNew}).filter(([, value]) => value !== undefined));
+}
+
+type Run = (script: unknown) => Promise<unknown>;
+
+async function limit(run: Run, places: number, scripts: unknown[]): Promise<unknown[]> {
+    const waiting: (() => void)[] = [];
+    return Promise.all(
+        scripts.map(async (script, i) => {
+            if (i >= places) await new Promise<void>((resolve) => waiting.push(resolve));
+            return run(script).finally(() => waiting.shift()?.());
+        }),
+    );
+}
+
+async function pool(run: Run, branches: number, scripts: unknown[]): Promise<unknown[]> {
+    const left = scripts.slice(branches);
+    return Promise.all(
+        scripts.slice(0, branches).map(async (first) => {
+            const values = [await run(first)];
+            while (left.length > 0) values.push(await run(left.shift()));
+            return values;
+        }),
+    );
+}
+
+async function asCompleted(run: Run, each: unknown, scripts: unknown[]): Promise<unknown[]> {
+    const slots: ((ended: Promise<unknown>) => void)[] = [];
+    const inOrder = scripts.map(() => new Promise((resolve) => slots.push(resolve)));
+    for (const ended of inOrder) ended.catch(() => {}); // the loop below may not get that far
+    for (const running of scripts.map(run)) {
+        const fill = () => slots.shift()?.(running);
+        running.then(fill, fill);
+    }
+    const values = [];
+    for (const ended of inOrder) {
+        values.push(await ended);
+        await run(each);
+    }
+    return values;
+}
+
+async function interpret(script: unknown, task: RunningTask, name: string, counters: Map<string, number>): Promise<unknown> {
     if (!Array.isArray(script)) return script;
     const [operation, ...args] = script;
-    const run = async (one: unknown) => (await interpret(one, task, name)) ?? null;
+    const run = async (one: unknown) => (await interpret(one, task, name, counters)) ?? null;
     const all = async (scripts: unknown[]) => {
         const values = [];
         for (const one of scripts) values.push(await run(one));
@@ -28,6 +77,14 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             return all(args);
         case 'parallel':
             return Promise.all(args.map(run));
+        case 'limit':
+            return limit(run, args[0], args.slice(1));
+        case 'pool':
+            return pool(run, args[0], args.slice(1));
+        case 'as completed':
+            return asCompleted(run, args[0], args.slice(1));
+        case 'race':
+            return Promise.race(args.map(run));
         case 'catch':
             return run(args[0]).catch(() => 'caught');
         case 'rescue':
@@ -41,7 +98,7 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
         case 'once':
             return run(['if', args[0], null, ['do', ['open', args[0]], args[1]]]);
         case 'open':
-            return append(args[0], '');
+            return append(String(await run(args[0])), '');
         case 'await':
             while (!isOpen(args[0])) await run(['pause', 10]);
             return;
@@ -52,6 +109,16 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             append('notes', `${note}\n`);
             return note;
         }
+        case 'show': {
+            const value = await run(args[0]);
+            append('notes', `${JSON.stringify(value)}\n`);
+            return value;
+        }
+        case 'next':
+            counters.set(args[0], (counters.get(args[0]) ?? 0) + 1);
+            return `${args[0]} ${counters.get(args[0])}`;
+        case 'lag':
+            return run(['if', 'slow', ['pause', 100], null]);
         case 'text':
             return 'x'.repeat(args[0]);
         case 'no json': {
@@ -77,8 +144,11 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
 
         case 'step': {
             const {retries, backoff_ms: backoff, timeout_ms: timeout} = args[1] ?? {};
-            return task.step(args[0], ({idempotencyKey}) => run(['do', ...args.slice(1).map((one) => withKey(one, idempotencyKey))]), {retries, backoff, timeout});
+            const step = Array.isArray(args[0]) ? String(await run(args[0])) : args[0];
+            return task.step(step, ({idempotencyKey}) => run(['do', ...args.slice(1).map((one) => withKey(one, idempotencyKey))]), {retries, backoff, timeout});
         }
+        case 'pay':
+            return task.step(args[0], () => pay(args[1].to), {input: args[1], ...identity(args[2])});
         case 'undoing':
             return run(args[0]).catch(async (error) => {
                 if (error instanceof TaskCancelled || task.signal.reason instanceof TaskCancelled) await task.step(args[1], () => run(args[2]), {undo: true});
@@ -98,7 +168,7 @@ async function interpret(script: unknown, task: RunningTask, name: string): Prom
             return [key, value];
         }
         case 'call':
-            return task.call(args[0], name, args[1]);
+            return task.call(args[0], name, args[1], {...identity(args[2])});
         case 'gather':
             return task.gather(await Promise.all(args.map((one, i) => task.spawn(`child ${i + 1}`, name, one))));
         case 'client wait':
@@ -132,6 +202,6 @@ function withKey(script: unknown, key: string): unknown {
 
 const worker = new Worker(config.queue, {url: config.url, name: config.name, version: config.version, concurrency: config.places});
 for (const {name, ...texts} of config.functions) {
-    worker.task(name, texts, (script: unknown, task: RunningTask) => interpret(script, task, name));
+    worker.task(name, texts, (script: unknown, task: RunningTask) => interpret(script, task, name, new Map()));
 }
 await worker.run();

@@ -1,12 +1,17 @@
 """The worker for Python. It runs the scripts that doc.go describes."""
 
+import itertools
 import json
 import os
 import signal
 import socket
+import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections import defaultdict, deque
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import vectord
@@ -29,7 +34,62 @@ def seconds(options: dict[str, Any], name: str) -> float | None:
     return options[name] / 1000 if name in options else None
 
 
+def note(text: Any) -> Any:
+    with (folder / "notes").open("a") as notes:
+        notes.write(f"{text}\n")
+    return text
+
+
+def pay(to: str, at: int = 0) -> str:
+    return note(to)
+
+
+def limit(run: Callable[[Any], Any], places: int, scripts: list[Any]) -> list[Any]:
+    semaphore = threading.Semaphore(places)
+
+    def hold(script: Any) -> Any:
+        try:
+            return run(script)
+        finally:
+            semaphore.release()
+
+    futures = []
+    with ThreadPoolExecutor(len(scripts)) as threads:
+        for script in scripts:
+            semaphore.acquire()
+            futures.append(threads.submit(hold, script))
+    return [future.result() for future in futures]
+
+
+def share(run: Callable[[Any], Any], branches: int, scripts: list[Any]) -> list[Any]:
+    left = deque(scripts[branches:])
+
+    def work(first: Any) -> list[Any]:
+        values = [run(first)]
+        while True:
+            try:
+                script = left.popleft()
+            except IndexError:
+                return values
+            values.append(run(script))
+
+    with ThreadPoolExecutor(branches) as threads:
+        return list(threads.map(work, scripts[:branches]))
+
+
+def start(run: Callable[[Any], Any], scripts: list[Any]) -> SimpleQueue[Future[Any]]:
+    """Starts the scripts, and returns a queue that gets each of them when it ends."""
+    ended: SimpleQueue[Future[Any]] = SimpleQueue()
+    threads = ThreadPoolExecutor(len(scripts))
+    for script in scripts:
+        threads.submit(run, script).add_done_callback(ended.put)
+    threads.shutdown(wait=False)
+    return ended
+
+
 def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
+    counters = defaultdict(lambda: itertools.count(1))
+
     def run(script: Any) -> Any:
         match script:
             case ["do", *scripts]:
@@ -39,6 +99,18 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
             case ["parallel", *scripts]:
                 with ThreadPoolExecutor(len(scripts)) as pool:
                     return list(pool.map(run, scripts))
+            case ["limit", places, *scripts]:
+                return limit(run, places, scripts)
+            case ["pool", branches, *scripts]:
+                return share(run, branches, scripts)
+            case ["as completed", each, *scripts]:
+                ended, values = start(run, scripts), []
+                for _ in scripts:
+                    values.append(ended.get().result())
+                    run(each)
+                return values
+            case ["race", *scripts]:
+                return start(run, scripts).get().result()
             case ["catch", one]:
                 try:
                     return run(one)
@@ -58,17 +130,22 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
             case ["once", gate, one]:
                 return run(["if", gate, None, ["do", ["open", gate], one]])
             case ["open", gate]:
-                (folder / gate).touch()
+                (folder / run(gate)).touch()
             case ["await", gate]:
                 while not (folder / gate).exists():
                     pause(10)
             case ["pause", ms]:
                 pause(ms)
             case ["note", one]:
-                note = run(one)
-                with (folder / "notes").open("a") as notes:
-                    notes.write(f"{note}\n")
-                return note
+                return note(run(one))
+            case ["show", one]:
+                value = run(one)
+                note(json.dumps(value, separators=(",", ":")))
+                return value
+            case ["next", word]:
+                return f"{word} {next(counters[word])}"
+            case ["lag"]:
+                run(["if", "slow", ["pause", 100], None])
             case ["text", size]:
                 return "x" * size
             case ["no json"]:
@@ -93,9 +170,11 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
             case ["step", name, dict() as options, *scripts]:
                 backoff, timeout = seconds(options, "backoff_ms"), seconds(options, "timeout_ms")
                 policy = vectord.StepPolicy(retries=options.get("retries"), backoff=backoff, timeout=timeout)
-                return task.step(name, run, ["do", *scripts], policy=policy)
+                return task.step(run(name), run, ["do", *scripts], policy=policy)
             case ["step", name, *scripts]:
-                return task.step(name, run, ["do", *scripts])
+                return task.step(run(name), run, ["do", *scripts])
+            case ["pay", name, arguments, *options]:
+                return task.step(name, pay, **arguments, policy=vectord.StepPolicy(**dict(*options)))
             case ["undoing", one, name, undo]:
                 try:
                     return run(one)
@@ -115,8 +194,8 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
                 child = task.spawn(f"{name} child", function, one)
                 answer, message, sleep = vectord.Ask(question), vectord.Receive(topic), vectord.Sleep(ms / 1000)
                 return list(task.first(name, answer=answer, message=message, sleep=sleep, child=child))
-            case ["call", name, one]:
-                return task.call(name, function, one)
+            case ["call", name, one, *options]:
+                return task.call(name, function, one, **dict(*options))
             case ["gather", *scripts]:
                 return task.gather([task.spawn(f"child {i}", function, one) for i, one in enumerate(scripts, 1)])
             case ["client wait", one]:

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -53,7 +54,9 @@ func runWorker(configJSON string) error {
 
 	w := worker.New(c, worker.Options{Queues: []string{config.Queue}, Name: config.Name, Version: config.Version, Concurrency: config.Places})
 	for _, f := range config.Functions {
-		worker.Register(w, f, interpreter{c, config.Dir, f.Name}.run)
+		worker.Register(w, f, func(ctx context.Context, script any) (any, error) {
+			return interpreter{c, config.Dir, f.Name, &counters{last: map[string]int{}}}.run(ctx, script)
+		})
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
@@ -65,6 +68,20 @@ type interpreter struct {
 	client   *client.Client
 	dir      string
 	function string
+	counters *counters
+}
+
+// counters belong to one run of a function.
+type counters struct {
+	mu   sync.Mutex // guards last
+	last map[string]int
+}
+
+func (c *counters) next(word string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last[word]++
+	return fmt.Sprint(word, " ", c.last[word])
 }
 
 func (in interpreter) run(ctx context.Context, script any) (any, error) {
@@ -88,20 +105,16 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 	case "list":
 		return in.all(ctx, args)
 	case "parallel":
-		values := make([]any, len(args))
-		group, ctx := errgroup.WithContext(ctx)
-		for i, arg := range args {
-			group.Go(func() (err error) {
-				defer func() { // as the worker does for the function's own goroutine
-					if value := recover(); value != nil {
-						err = fmt.Errorf("panic: %v", value)
-					}
-				}()
-				values[i], err = in.run(ctx, arg)
-				return err
-			})
-		}
-		return values, group.Wait()
+		return in.limit(ctx, len(args), args)
+	case "limit":
+		return in.limit(ctx, number(0), args[1:])
+	case "pool":
+		return in.pool(ctx, number(0), args[1:])
+	case "as completed":
+		return in.asCompleted(ctx, args[0], args[1:])
+	case "race":
+		first := <-in.start(ctx, args)
+		return first.value, first.err
 	case "catch":
 		if value, err := in.run(ctx, args[0]); err == nil {
 			return value, nil
@@ -130,7 +143,7 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 	case "once":
 		return in.run(ctx, []any{"if", args[0], nil, []any{"do", []any{"open", args[0]}, args[1]}})
 	case "open":
-		return nil, in.append(text(0), "")
+		return with(func(gate any) (any, error) { return nil, in.append(gate.(string), "") })
 	case "await":
 		for !in.isOpen(text(0)) {
 			if err := pause(ctx, 10); err != nil {
@@ -142,6 +155,12 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 		return nil, pause(ctx, number(0))
 	case "note":
 		return with(func(note any) (any, error) { return note, in.append("notes", fmt.Sprintln(note)) })
+	case "show":
+		return with(func(value any) (any, error) { return value, in.append("notes", string(asJSON(value))+"\n") })
+	case "next":
+		return in.counters.next(text(0)), nil
+	case "lag":
+		return in.run(ctx, []any{"if", "slow", []any{"pause", 100.0}, nil})
 	case "text":
 		return strings.Repeat("x", number(0)), nil
 	case "no json":
@@ -165,7 +184,15 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 		return nil, &worker.Fail{Code: text(0)}
 
 	case "step":
-		return worker.Step(ctx, text(0), func(ctx context.Context) (any, error) { return in.last(ctx, args[1:]) }, optionsIn(args).ofStep())
+		return with(func(name any) (any, error) {
+			work := func(ctx context.Context) (any, error) { return in.last(ctx, args[1:]) }
+			return worker.Step(ctx, name.(string), work, optionsIn(args).ofStep())
+		})
+	case "pay":
+		o := optionsIn(args[1:]).ofStep()
+		o.Input = args[1]
+		to := args[1].(map[string]any)["to"]
+		return worker.Step(ctx, text(0), func(context.Context) (any, error) { return to, in.append("notes", fmt.Sprintln(to)) }, o)
 	case "undoing":
 		value, err := in.run(ctx, args[0])
 		if errors.Is(err, worker.ErrCancelled) || errors.Is(context.Cause(ctx), worker.ErrCancelled) {
@@ -193,7 +220,7 @@ func (in interpreter) run(ctx context.Context, script any) (any, error) {
 			worker.Wait{Key: "child", Child: child})
 		return []any{key, value}, err
 	case "call":
-		return worker.Call[any](ctx, text(0), in.function, args[1], nil)
+		return worker.Call[any](ctx, text(0), in.function, args[1], nil, optionsIn(args[1:]).ofChild())
 	case "gather":
 		var children []worker.Child
 		for i, arg := range args {
@@ -250,6 +277,10 @@ type options struct {
 	TimeoutMS int      `json:"timeout_ms"`
 	Name      string   `json:"name"`
 	Choices   []string `json:"choices"`
+
+	Ignore      []string `json:"ignore"`
+	RenamedFrom string   `json:"renamed_from"`
+	New         bool     `json:"new"`
 }
 
 func optionsIn(args []any) (o options) {
@@ -261,11 +292,16 @@ func optionsIn(args []any) (o options) {
 }
 
 func (o options) ofStep() worker.StepOptions {
-	step := worker.StepOptions{Backoff: millis(o.BackoffMS), Timeout: millis(o.TimeoutMS)}
+	step := worker.StepOptions{Backoff: millis(o.BackoffMS), Timeout: millis(o.TimeoutMS),
+		Ignore: o.Ignore, RenamedFrom: o.RenamedFrom, New: o.New}
 	if o.Retries != nil {
 		step.Retries = cmp.Or(*o.Retries, worker.NoRetries)
 	}
 	return step
+}
+
+func (o options) ofChild() worker.ChildOptions {
+	return worker.ChildOptions{Ignore: o.Ignore, RenamedFrom: o.RenamedFrom, New: o.New}
 }
 
 func (in interpreter) all(ctx context.Context, scripts []any) (values []any, err error) {
@@ -274,6 +310,82 @@ func (in interpreter) all(ctx context.Context, scripts []any) (values []any, err
 		values[i], err = in.run(ctx, scripts[i])
 	}
 	return values, err
+}
+
+// limit runs scripts concurrently, at most so many at a time.
+func (in interpreter) limit(ctx context.Context, places int, scripts []any) ([]any, error) {
+	values := make([]any, len(scripts))
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(places)
+	for i, script := range scripts {
+		group.Go(func() (err error) {
+			defer func() { // as the worker does for the function's own goroutine
+				if value := recover(); value != nil {
+					err = fmt.Errorf("panic: %v", value)
+				}
+			}()
+			values[i], err = in.run(ctx, script)
+			return err
+		})
+	}
+	return values, group.Wait()
+}
+
+// pool gives each branch one of the first scripts, and lets them share the others.
+func (in interpreter) pool(ctx context.Context, branches int, scripts []any) ([][]any, error) {
+	left := make(chan any, len(scripts))
+	for _, script := range scripts[branches:] {
+		left <- script
+	}
+	close(left)
+
+	values := make([][]any, branches)
+	group, ctx := errgroup.WithContext(ctx)
+	for i, script := range scripts[:branches] {
+		group.Go(func() error {
+			for more := true; more; script, more = <-left {
+				value, err := in.run(ctx, script)
+				if err != nil {
+					return err
+				}
+				values[i] = append(values[i], value)
+			}
+			return nil
+		})
+	}
+	return values, group.Wait()
+}
+
+func (in interpreter) asCompleted(ctx context.Context, each any, scripts []any) (values []any, err error) {
+	ended := in.start(ctx, scripts)
+	for range scripts {
+		next := <-ended
+		if next.err != nil {
+			return nil, next.err
+		}
+		values = append(values, next.value)
+		if _, err := in.run(ctx, each); err != nil {
+			return nil, err
+		}
+	}
+	return values, nil
+}
+
+type outcome struct {
+	value any
+	err   error
+}
+
+// start starts scripts, and returns a channel that gets the outcome of each when it ends.
+func (in interpreter) start(ctx context.Context, scripts []any) <-chan outcome {
+	ended := make(chan outcome, len(scripts))
+	for _, script := range scripts {
+		go func() {
+			value, err := in.run(ctx, script)
+			ended <- outcome{value, err}
+		}()
+	}
+	return ended
 }
 
 func (in interpreter) last(ctx context.Context, scripts []any) (any, error) {

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 
@@ -47,17 +48,24 @@ func TestMain(m *testing.M) {
 func TestScenariosInGo(t *testing.T) {
 	self, err := os.Executable()
 	testutil.Must(t, err)
-	runScenarios(t, self)
+	runScenarios(t, quick, self)
+}
+
+func TestLongScenariosInGo(t *testing.T) {
+	testutil.Long(t)
+	self, err := os.Executable()
+	testutil.Must(t, err)
+	runScenarios(t, long, self)
 }
 
 func TestLongScenariosInPython(t *testing.T) {
 	testutil.Long(t)
-	runScenarios(t, pythonWorker(t)...)
+	runScenarios(t, quick|long, pythonWorker(t)...)
 }
 
 func TestLongScenariosInTypeScript(t *testing.T) {
 	testutil.Long(t)
-	runScenarios(t, typeScriptWorker(t)...)
+	runScenarios(t, quick|long, typeScriptWorker(t)...)
 }
 
 // pythonWorker returns the command that starts the worker for Python, or skips the test.
@@ -93,8 +101,16 @@ func typeScriptWorker(t *testing.T) []string {
 	return []string{"node", filepath.Join(out, "test/workers/worker.mjs")}
 }
 
-// runScenarios runs all scenarios, and random programs, with the worker that a command starts.
-func runScenarios(t *testing.T, command ...string) {
+// selection is a set of kinds of scenarios.
+type selection int
+
+const (
+	quick selection = 1 << iota // and random programs
+	long
+)
+
+// runScenarios runs the selected scenarios with the worker that a command starts.
+func runScenarios(t *testing.T, selected selection, command ...string) {
 	t.Parallel()
 	url, c := startServer(t)
 	files, err := filepath.Glob("scenarios/*")
@@ -104,10 +120,22 @@ func runScenarios(t *testing.T, command ...string) {
 	// t.Parallel would run only as many as there are processors.
 	var running sync.WaitGroup
 	permits := make(chan struct{}, scenariosAtOnce)
-	running.Go(func() {
-		t.Run("random-programs", func(t *testing.T) { runRandomPrograms(newScene(t, "random-programs", url, c, command)) })
-	})
+	if selected&quick != 0 {
+		running.Go(func() {
+			t.Run("random-programs", func(t *testing.T) { runRandomPrograms(newScene(t, "random-programs", url, c, command)) })
+		})
+		running.Go(func() {
+			t.Run("random-orders", func(t *testing.T) { runRandomOrders(newScene(t, "random-orders", url, c, command)) })
+		})
+	}
 	for _, file := range files {
+		kind := quick
+		if strings.HasPrefix(filepath.Base(file), "long-") {
+			kind = long
+		}
+		if selected&kind == 0 {
+			continue
+		}
 		permits <- struct{}{}
 		running.Go(func() {
 			defer func() { <-permits }()
