@@ -192,7 +192,9 @@ func (h *history) dissolve(group string, rank int) {
 		if h.peers == nil {
 			h.peers = map[string]bool{}
 		}
-		h.peers[signature(step.Signature).function()] = true
+		if after := h.steps[step.After]; after == nil || after.reached { // only a permit can be missing
+			h.peers[signature(step.Signature).function()] = true
+		}
 	}
 	*h.groups[group] = nil
 }
