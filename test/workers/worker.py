@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import socket
+import sys
 import threading
 import time
 from collections import defaultdict, deque
@@ -18,6 +19,10 @@ import vectord
 
 config = json.loads(os.environ["SCENARIO_WORKER"])
 folder = Path(config["dir"])
+
+# The library cannot see when threads are at rest. A thread that loses the interpreter between an
+# outcome and its next step may be overtaken, so on a loaded machine the order would vary.
+sys.setswitchinterval(1)
 
 
 def explode(message: str) -> None:
