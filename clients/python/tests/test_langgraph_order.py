@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import datetime
 import itertools
+import threading
 import uuid
 import zoneinfo
 from typing import Annotated, Any, TypedDict
@@ -14,17 +15,30 @@ from agent_task import AgentTask, Start
 from agent_task import start as start
 from conftest import eventually
 from model_server import Call, ModelServer, Reply
-from test_langgraph_run import Notes, functional, graphs, langchain, ledger, middleware, running, shopper, side_by_side
+from test_langgraph_run import (
+    Notes,
+    functional,
+    graphs,
+    langchain,
+    ledger,
+    lookup,
+    middleware,
+    running,
+    shopper,
+    side_by_side,
+)
 from test_langgraph_run import model as model
 
 # isort: split
 from langchain_core.messages import HumanMessage, ToolMessage
 from langchain_openai import ChatOpenAI
+from langgraph.cache.memory import InMemoryCache
 from langgraph.channels import UntrackedValue  # pyright: ignore[reportMissingTypeStubs]
+from langgraph.types import CachePolicy, interrupt
 
 import vectord
-from vectord._graphs import calls
-from vectord.langgraph import VectordSaver, delegation_tool
+from vectord._worker.journal import turns
+from vectord.langgraph import VectordSaver, call_name, delegation_tool
 
 long = pytest.mark.long
 
@@ -53,14 +67,18 @@ def call_once(model: ModelServer, tool: str, **arguments: Any) -> None:
 
 
 def parking(task: AgentTask) -> str:
-    eventually("parking", lambda: task.client.tasks.get(task.id).parked)
+    def is_parked() -> bool:
+        now = task.client.tasks.get(task.id)
+        assert now.status not in ("completed", "failed"), now.error
+        return bool(now.parked)
+
+    eventually("parking", is_parked)
     return str(task.client.tasks.get(task.id).error)
 
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(calls, "CHANGED_PATIENCE_SECONDS", 0)
-    monkeypatch.setattr(calls, "PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(turns, "PATIENCE_SECONDS", 0.01)
 
 
 def greet(name: str) -> str:
@@ -68,9 +86,7 @@ def greet(name: str) -> str:
     return name
 
 
-@pytest.mark.parametrize(
-    "kind", ["input", "task", pytest.param("prompt", marks=long), pytest.param("sync", marks=long)]
-)
+@pytest.mark.parametrize("kind", ["input", "task", pytest.param("named", marks=long), pytest.param("sync", marks=long)])
 def test_branches_in_another_order(start: Start, model: ModelServer, kind: str) -> None:
     """Bob comes first, and in the replay Alice does."""
     echo(model)
@@ -79,8 +95,9 @@ def test_branches_in_another_order(start: Start, model: ModelServer, kind: str) 
     async def call(name: str) -> str:
         if kind == "input":
             return await answer(agent(), name)
-        if kind == "prompt":
-            return await answer(agent(name), "Who are you?")
+        if kind == "named":
+            with call_name(name):
+                return await answer(agent(name), "Who are you?")
         if kind == "task":
             return await functional.task(greet)(name)
         return (await asyncio.to_thread(agent().invoke, {"messages": [name]}))["messages"][-1].text
@@ -93,6 +110,142 @@ def test_branches_in_another_order(start: Start, model: ModelServer, kind: str) 
 
     assert start(running(side_by_side(fan), {"notes": []})).result() == {"notes": [{"alice": "alice", "bob": "bob"}]}
     assert len(model.requests) + len(ledger.lines()) == 2
+
+
+@pytest.mark.parametrize(
+    "kind", ["task", "graph", pytest.param("cached task", marks=long), pytest.param("blocking graph", marks=long)]
+)
+def test_calls_end_in_their_first_order(start: Start, kind: str) -> None:
+    """The checkpointer has all results in the replay, and would return them in the order of the calls."""
+    names, orders = ["alice", "bob", "carol"], []
+    may_end = {name: threading.Event() for name in names}
+
+    async def work(name: str) -> str:
+        await asyncio.to_thread(may_end[name].wait)
+        return greet(name)
+
+    def inner(state: Notes) -> None:
+        asyncio.run(work(state["notes"][0]))
+
+    graph = graphs.StateGraph(Notes).add_node(inner).add_edge(graphs.START, "inner").compile()
+    task = functional.task(work, cache_policy=CachePolicy() if kind == "cached task" else None)
+
+    async def node(_: Notes) -> None:
+        ended: list[str] = []
+
+        async def call(name: str) -> None:
+            if kind == "blocking graph":
+                await asyncio.to_thread(graph.invoke, {"notes": [name]})
+            else:
+                await (graph.ainvoke({"notes": [name]}) if kind == "graph" else task(name))
+            ended.append(name)
+            may_end[names[names.index(name) - 1]].set()
+
+        may_end["carol"].set()
+        await asyncio.gather(*map(call, names))
+        orders.append(ended)
+        await this_task().sleep("pause", 0.001)
+
+    start(running(side_by_side(node, cache=InMemoryCache()), {"notes": []})).result()
+    assert ledger.lines() == names
+    assert kind == "blocking graph" or orders == 2 * [["carol", "bob", "alice"]]  # threads keep no exact order
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("kind", ["task", pytest.param("graph", marks=long)])
+def test_changed_call_in_a_pool_does_not_pay_again(start: Start, kind: str) -> None:
+    """Two coroutines share a list of invoices, and one call has the time in its input. In the first
+    run the second coroutine pays the invoices 2 to 4, so each of them follows another call."""
+    clock, fourth_is_paid = itertools.count(), threading.Event()
+
+    async def pay(invoice: int, at: int) -> None:
+        if invoice == 1:
+            await asyncio.to_thread(fourth_is_paid.wait)
+        greet(str(invoice))
+        if invoice == 4:
+            fourth_is_paid.set()
+
+    async def pay_first(state: Notes) -> None:
+        await pay(*state["notes"])
+
+    graph = graphs.StateGraph(Notes).add_node(pay_first).add_edge(graphs.START, "pay_first").compile()
+    paid = functional.task(pay)
+
+    async def node(_: Notes) -> None:
+        invoices = [1, 2, 3, 4]
+
+        async def clerk() -> None:
+            while invoices:
+                invoice = invoices.pop(0)
+                at = next(clock) if invoice == 4 else 0
+                await (paid(invoice, at) if kind == "task" else graph.ainvoke({"notes": [invoice, at]}))
+
+        await asyncio.gather(clerk(), clerk())
+        await this_task().sleep("pause", 0.001)
+
+    task = start(running(side_by_side(node), {"notes": []}))
+    assert "call_name" in parking(task)
+    assert ledger.lines() == ["1", "2", "3", "4"]
+
+
+@long
+@pytest.mark.usefixtures("impatient")
+def test_changed_input_of_a_retry_parks(start: Start) -> None:
+    texts = map(str, itertools.count())
+
+    async def node(_: Notes) -> None:
+        await functional.task(greet)(next(texts))
+        raise ConnectionError
+
+    task = start(running(side_by_side(node), {"notes": []}, policy=vectord.StepPolicy(retries=1)))
+    assert "does not reach a stored one" in parking(task)
+    assert ledger.lines() == ["0"]
+
+
+@long
+@pytest.mark.parametrize("kind", ["graph", "task"])
+def test_race_keeps_its_winner(start: Start, kind: str) -> None:
+    """The loser comes first in the list, and has finished too before the replay."""
+    has_won, winners = threading.Event(), []
+
+    async def work(state: Notes) -> None:
+        if state["notes"] == ["slow"]:
+            await asyncio.to_thread(has_won.wait)
+
+    graph = graphs.StateGraph(Notes).add_node(work).add_edge(graphs.START, "work").compile()
+
+    async def call(name: str) -> str:
+        await (graph.ainvoke if kind == "graph" else functional.task(work))({"notes": [name]})
+        return name
+
+    async def node(_: Notes) -> None:
+        runners = [asyncio.create_task(call(name)) for name in ("slow", "quick")]
+        done, _ = await asyncio.wait(runners, return_when=asyncio.FIRST_COMPLETED)
+        winners.append([one.result() for one in done])
+        has_won.set()
+        await asyncio.gather(*runners)
+        interrupt("Go on?")
+
+    task = start(running(side_by_side(node), {"notes": []}))
+    task.answer("graph > 2 node > question 1", "yes")
+    task.result()
+    assert winners == 2 * [["quick"]]
+
+
+@long
+@pytest.mark.parametrize("kind", ["graph", "task"])
+def test_named_call_may_change_its_input(start: Start, model: ModelServer, kind: str) -> None:
+    echo(model)
+    texts = map(str, itertools.count())
+
+    async def node(_: Notes) -> Notes:
+        with call_name("greeting"):
+            text = await (answer(agent(), next(texts)) if kind == "graph" else functional.task(greet)(next(texts)))
+        await this_task().sleep("pause", 0.001)
+        return {"notes": [text]}
+
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["0"]}
+    assert len(model.requests) + len(ledger.lines()) == 1
 
 
 @long
@@ -120,7 +273,7 @@ def test_changed_input_parks(start: Start, model: ModelServer, kind: str) -> Non
         await (answer(agent(), next(texts)) if kind == "graph" else functional.task(greet)(next(texts)))
         await this_task().sleep("pause", 0.001)
 
-    assert "no longer makes an earlier call" in parking(start(running(side_by_side(node), {"notes": []})))
+    assert "does not reach a stored one" in parking(start(running(side_by_side(node), {"notes": []})))
     assert len(model.requests) + len(ledger.lines()) == 1
 
 
@@ -142,7 +295,6 @@ def test_calls_in_plain_steps(start: Start, model: ModelServer) -> None:
 
 
 @long
-@pytest.mark.usefixtures("impatient")
 def test_changed_prompts_keep_their_answers(start: Start, model: ModelServer) -> None:
     echo(model)
     times = map(str, itertools.count())
@@ -154,21 +306,6 @@ def test_changed_prompts_keep_their_answers(start: Start, model: ModelServer) ->
 
     assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["0", "1", "2", "3"]}
     assert len(model.requests) == 4
-
-
-@long
-@pytest.mark.usefixtures("impatient")
-def test_changed_prompts_of_branches_park(start: Start, model: ModelServer) -> None:
-    """Nothing tells which of them is which."""
-    echo(model)
-    times = map(str, itertools.count())
-
-    async def node(_: Notes) -> None:
-        await asyncio.gather(*(answer(agent(next(times)), "Hi") for _ in range(2)))
-        await this_task().sleep("pause", 0.001)
-
-    assert "give each graph its own name" in parking(start(running(side_by_side(node), {"notes": []})))
-    assert len(model.requests) == 2
 
 
 def test_branches_that_could_swap_are_refused(start: Start, model: ModelServer) -> None:
@@ -185,7 +322,7 @@ def test_branches_that_could_swap_are_refused(start: Start, model: ModelServer) 
 
     with pytest.raises(vectord.TaskFailed) as failed:
         start(running(side_by_side(node), {"notes": []})).result()
-    assert (failed.value.code, model.requests) == ("not_durable", [])
+    assert failed.value.code == "not_durable" and "bob" not in [request.instructions for request in model.requests]
 
 
 @dataclasses.dataclass
@@ -205,57 +342,49 @@ async def letter(writer: Any, name: str) -> str:
     return (await writer.ainvoke({"messages": ["Write my summary"]}, context=User(name)))["messages"][-1].text
 
 
+@long
 @pytest.mark.usefixtures("impatient")
-@pytest.mark.parametrize("way", ["branch", pytest.param("own step", marks=long), pytest.param("row", marks=long)])
-def test_changed_context_continues_only_in_a_row(start: Start, model: ModelServer, way: str) -> None:
-    """A branch may ask the same for somebody else, while the branch of the stored call is late."""
+def test_changed_context_parks(start: Start, model: ModelServer) -> None:
     echo(model)
     writer, names = personal_writer(), iter(["bob", "alice"])
 
-    async def call(name: str) -> str:
-        text = await letter(writer, name)
+    async def node(_: Notes) -> None:
+        await letter(writer, next(names))
         await this_task().sleep("pause", 0.001)
-        return text
 
-    async def in_own_step() -> str:
-        return await call(next(names))
-
-    async def node(_: Notes) -> Notes:
-        if way == "row":
-            return {"notes": [await call(next(names))]}
-        if way == "branch":
-            return {"notes": list(await asyncio.gather(call(next(names))))}
-
-        step = this_task().step("letter", in_own_step, policy=vectord.StepPolicy(has_steps=True))
-        return {"notes": list(await asyncio.gather(step))}
-
-    task = start(running(side_by_side(node), {"notes": []}))
-    assert "has_steps" in parking(task) if way == "branch" else task.result() == {"notes": ["bob"]}
+    assert "call_name" in parking(start(running(side_by_side(node), {"notes": []})))
     assert len(model.requests) == 1
 
 
-@pytest.mark.usefixtures("impatient")
-def test_new_call_holds_the_permit_of_a_stored_one(start: Start, model: ModelServer) -> None:
+def test_semaphore_keeps_its_order(start: Start, model: ModelServer) -> None:
+    """The replay finds alice's call stored, and bob's new. Bob must not get the permit first."""
     echo(model)
-    writer, names = personal_writer(), iter([["bob"], ["alice", "bob"]])
+    writer, alice_has_written = personal_writer(), threading.Event()
+
+    async def load(name: str) -> str:
+        if name == "bob":
+            await asyncio.to_thread(alice_has_written.wait)
+        return name
 
     async def node(_: Notes) -> Notes:
         permit = asyncio.Semaphore(1)
 
         async def one(name: str) -> str:
+            await this_task().step(f"load {name}", load, name)
             async with permit:
-                return await letter(writer, await this_task().step(f"load {name}", greet, name))
+                text = await letter(writer, name)
+                alice_has_written.set()
+                await this_task().sleep(f"pause {name}", 0.001)
+                return text
 
-        letters = await asyncio.gather(*map(one, next(names)))
-        await this_task().sleep("pause", 0.001)
-        return {"notes": letters}
+        return {"notes": await asyncio.gather(one("bob"), one("alice"))}
 
-    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["alice", "bob"]}
+    assert start(running(side_by_side(node), {"notes": []})).result() == {"notes": ["bob", "alice"]}
     assert len(model.requests) == 2
 
 
 @long
-@pytest.mark.parametrize("place", ["untracked", "artifact", "id", "closure"])
+@pytest.mark.parametrize("place", ["untracked", "artifact", "id"])
 def test_calls_go_by_their_hidden_input(start: Start, place: str) -> None:
     class Inbox(TypedDict, total=False):
         token: Annotated[str, UntrackedValue]
@@ -274,8 +403,6 @@ def test_calls_go_by_their_hidden_input(start: Start, place: str) -> None:
     async def call(name: str) -> str:
         if place == "untracked":
             return (await inbox.ainvoke({"token": name}))["owner"]
-        if place == "closure":
-            return await functional.task(lambda: name)()
         if place == "id":
             return await read({"id": name, "role": "user", "content": "yes"})
         return await read(ToolMessage("1 file", tool_call_id="call", artifact=name))
@@ -351,7 +478,8 @@ def test_new_code_continues_only_the_same_agent(
 
     def worker(version: str) -> vectord.Worker:
         async def node(_: Notes) -> None:
-            called = agent("old" if change == "context" else version, name=None if change == "unnamed" else "writer")
+            tools = [lookup] if version == "new" else []
+            called = agent(version, tools=tools, name=None if change == "unnamed" else "writer")
             state = await called.ainvoke({"messages": ["Hi"]}, context=version if change == "context" else None)
             answers.append(f"{version}: {state['messages'][-1].text}")
             await this_task().ask("Send?")

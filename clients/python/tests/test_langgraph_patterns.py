@@ -19,12 +19,13 @@ prebuilt: Any = pytest.importorskip("langgraph.prebuilt")
 
 import pydantic
 from langchain.tools import ToolRuntime
+from langchain_core.callbacks import AsyncCallbackHandler
 from langchain_core.messages import AIMessage, ToolMessage
 from langchain_openai import ChatOpenAI
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.types import Command, RetryPolicy, Send, interrupt
 from model_server import Call, Reply, Request
-from patterns import Check, Pattern, apay, change, check, model_url, pattern, patterns_of, pay
+from patterns import Check, Pattern, apay, change, check, model_url, pattern, patterns_of, pay, pay_and_fail
 
 import vectord
 from vectord.langgraph import VectordSaver, run
@@ -33,6 +34,7 @@ __all__ = ["check"]
 
 Task = vectord.AsyncRunningTask | None
 ORDER = {"messages": [("user", "Buy tea and milk")]}
+RETRIES = vectord.StepPolicy(retries=4)  # for `buy`
 
 # The first client imports much more. This one does so before the processes of the runs are forked.
 ChatOpenAI(model="stand-in", api_key=pydantic.SecretStr("none"))
@@ -46,10 +48,12 @@ def saver(task: Task) -> Any:
     return InMemorySaver() if task is None else VectordSaver()
 
 
-async def invoke(task: Task, graph: Any, input: Any, decide: Callable[[Any], Any] = str, name: str = "graph") -> Any:
+async def invoke(
+    task: Task, graph: Any, input: Any, decide: Callable[[Any], Any] = str, name: str = "graph", policy: Any = RETRIES
+) -> Any:
     """Runs a graph to its end. In a plain run, `decide` answers the interrupts."""
     if task is not None:
-        return await run(task, graph, input, {"configurable": {"thread_id": task.id}}, name=name)
+        return await run(task, graph, input, {"configurable": {"thread_id": task.id}}, name=name, policy=policy)
 
     config = {"configurable": {"thread_id": "plain"}}
     output = await graph.ainvoke(input, config)
@@ -131,7 +135,7 @@ async def tools_with_steps(task: Task) -> Any:
 
         reserved = await task.step("reserve", apay, f"reserve {item}", may_fail=True)
         await task.ask("Go on?")
-        return reserved + texts(await run(task, buyer, {"messages": [item]}))[-1]
+        return reserved + texts(await run(task, buyer, {"messages": [item]}, policy=RETRIES))[-1]
 
     return await shop(task, [order])
 
@@ -322,12 +326,97 @@ async def blocking_functional_agent(task: Task) -> Any:
     return await invoke(task, functional.entrypoint(checkpointer=saver(task))(agent), ["Buy tea and milk"])
 
 
+# Without a policy, so that only the calls of models are retried.
+
+
+@pattern(shopping)
+async def tool_that_fails_after_its_effect(task: Task) -> Any:
+    def charge(item: str) -> str:
+        """Pays, and then stumbles over a bug."""
+        return pay_and_fail(item)
+
+    agent = langchain.create_agent(llm(), [charge], checkpointer=saver(task))
+    with pytest.raises(KeyError) as error:
+        await invoke(task, agent, {"messages": ["tea"]}, policy=None)
+    return error.value.args
+
+
+class Meter(AsyncCallbackHandler):
+    async def on_llm_end(self, response: Any, **_: Any) -> None:
+        await apay(f"tokens of {response.generations[0][0].text}")
+
+
+@pattern(shopping)
+async def counting_hooks(task: Task) -> Any:
+    async def audit(state: Any, runtime: Any) -> None:
+        await apay(f"audit {len(state['messages'])}")
+
+    async def order(item: str) -> str:
+        """Buys an item."""
+        return await apay(item)
+
+    hooks = [middleware.before_model(audit), middleware.HumanInTheLoopMiddleware({"order": True})]
+    agent = langchain.create_agent(llm(), [order], middleware=hooks, checkpointer=saver(task))
+    approve = {"decisions": 2 * [{"type": "approve"}]}
+    return texts(await invoke(task, agent, ORDER, lambda _: approve, policy=None))
+
+
+@pattern(shopping)
+async def effects_around_a_model(task: Task) -> Any:
+    """A crash would repeat these hooks, but neither a retry of the model nor a replay may."""
+
+    async def reserve(request: Any, handler: Any) -> Any:
+        await apay(f"credits for {len(request.messages)}")
+        return await handler(request)
+
+    async def order(item: str) -> str:
+        """Asks first."""
+        return interrupt(item) if item == "tea" else item
+
+    model = llm().model_copy(update={"callbacks": [Meter()]})
+    agent = langchain.create_agent(
+        model, [order], middleware=[middleware.wrap_model_call(reserve)], checkpointer=saver(task)
+    )
+    return texts(await invoke(task, agent, ORDER, lambda _: "approve", policy=None))
+
+
+@pattern(shopping)
+async def pool_of_sub_agents(task: Task) -> Any:
+    """Which clerk gets which item depends on the delays."""
+    writer, bought = langchain.create_agent(llm(), name="writer"), functional.task(apay)
+
+    async def order(items: list[str]) -> list[str]:
+        left, letters = list(items), []
+
+        async def clerk() -> None:
+            while left:
+                letters.append(texts(await writer.ainvoke({"messages": [await bought(left.pop())]}))[-1])
+
+        await asyncio.gather(clerk(), clerk())
+        return sorted([*letters, interrupt("Send?")])
+
+    graph = functional.entrypoint(checkpointer=saver(task))(order)
+    return await invoke(task, graph, ["tea", "milk", "rice"], lambda _: "approve", policy=None)
+
+
+@pytest.mark.parametrize("pattern", [tool_that_fails_after_its_effect, effects_around_a_model], ids=str)
+def test_cut_streams(check: Check, pattern: Pattern) -> None:
+    check.cuts(pattern)
+
+
+@pytest.mark.long
+def test_failed_calls_repeat_no_hook(check: Check) -> None:
+    check.replays(effects_around_a_model)
+
+
 @pytest.mark.parametrize("pattern", [sub_agents, tool_node_with_payments, functional_api], ids=str)
 def test_replays(check: Check, pattern: Pattern) -> None:
     check.replays(pattern)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("pattern", patterns_of(__name__), ids=str)
+@pytest.mark.parametrize(
+    "pattern", [one for one in patterns_of(__name__) if one is not effects_around_a_model], ids=str
+)
 def test_faults(check: Check, pattern: Pattern) -> None:
-    check.faults(pattern)
+    check.faults(pattern, cut=True)

@@ -276,7 +276,7 @@ def test_interrupts(start: Start) -> None:
         ledger.add("weather")
         return {"notes": ["sun"]}
 
-    task = start(running(side_by_side(trip, budget, weather), {"notes": []}))
+    task = start(running(side_by_side(trip, budget, weather), {"notes": []}, policy=vectord.StepPolicy(retries=1)))
     names = {str(question): name for name, question in task.questions().items()}
     task.answer(names["Where?"], "Rome")
     task.answer(names["{'spend': 100}"], False)
@@ -296,7 +296,7 @@ def test_answer_that_does_not_fit(start: Start) -> None:
             raise ConnectionError
         return {"notes": [interrupt("Where?"), interrupt("Harmless?", response_schema=Verdict).harmless]}
 
-    task = start(running(side_by_side(party), {"notes": []}))
+    task = start(running(side_by_side(party), {"notes": []}, policy=vectord.StepPolicy(retries=1)))
     for question, answer in [("Where?", "Rome"), ("Harmless?", "no verdict"), ("Harmless?", {"harmless": True})]:
         [(name, asked)] = task.questions().items()
         assert asked == question

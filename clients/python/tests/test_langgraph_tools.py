@@ -1,5 +1,8 @@
 """What the readers of a graph's stream see, and what its tools can do."""
 
+import asyncio
+import dataclasses
+import threading
 from typing import Any
 
 import pytest
@@ -7,13 +10,14 @@ from agent_task import Start
 from agent_task import start as start
 from model_server import Call, ModelServer, Reply, Request
 from patterns import shown
-from test_langgraph_run import ORDER, PRICES, graphs, ledger, middleware, pay, running, shopper, shopping
+from test_langgraph_run import ORDER, PRICES, graphs, ledger, middleware, pay, running, shopper, shopping, side_by_side
 from test_langgraph_run import model as model
 
 # isort: split
 from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool, ToolException
 from langchain_openai import ChatOpenAI
+from langgraph.runtime import get_runtime
 
 import vectord
 from vectord.langgraph import VectordSaver, delegation_tool, run
@@ -120,6 +124,62 @@ def test_denial_goes_by_the_decision(start: Start, model: ModelServer) -> None:
 
     results = {one.source: one.chunk for one in task.client.tasks.stream(task.id) if one.type == "tool_result"}
     assert (results["pay"].get("denied"), "error" in results["lookup"]) == ("Too dear.", True)
+
+
+@dataclasses.dataclass
+class Trip:
+    seats: list[str] = dataclasses.field(default_factory=list)
+    calls: int = 0
+
+
+@pytest.mark.parametrize("kind", ["chat", pytest.param("called", marks=pytest.mark.long)])
+def test_context_outlasts_replays(start: Start, model: ModelServer, kind: str) -> None:
+    """One tool changes it in an inner step and then waits. Its sibling and a hook change it directly."""
+    model.script = lambda r: shopping(r) if r.results else Reply(calls=[Call("reserve"), Call("count")])
+    counted = threading.Event()
+
+    async def reserve() -> str:
+        """Reserves a seat."""
+        task: Any = vectord.current_task()
+        trip = get_runtime(Trip).context
+        await asyncio.to_thread(counted.wait)
+        await task.step("seat", lambda: trip.seats.append("12A"))
+        await task.sleep("pause", 0.001)
+        return f"{trip.seats}"
+
+    def count() -> str:
+        """Counts."""
+        get_runtime(Trip).context.calls += 10
+        counted.set()
+        return "counted"
+
+    def before(state: Any, runtime: Any) -> None:
+        runtime.context.calls += 1
+
+    async def main(_: None, task: vectord.AsyncRunningTask) -> Any:
+        trip = Trip()
+        agent = shopper(kind, [reserve, count], middleware=[middleware.before_model(before)])
+        text = await running(agent, context=trip)(None, task)
+        return [text, trip.seats, trip.calls]
+
+    assert start(main).result() == ["['12A'] | counted", ["12A"], 12]
+
+
+@pytest.mark.long
+def test_context_outlasts_an_error(start: Start) -> None:
+    def reserve(_: Any) -> None:
+        get_runtime(Trip).context.seats.append("12A")
+        raise KeyError("price")
+
+    async def main(_: None, task: vectord.AsyncRunningTask) -> None:
+        trip = Trip()
+        with pytest.raises(KeyError):
+            await run(task, side_by_side(reserve), {"notes": []}, context=trip)
+        ledger.add(str(trip.seats))
+        await task.sleep("pause", 0.001)
+
+    start(main).result()
+    assert ledger.lines() == 2 * ["['12A']"]
 
 
 def test_delegation(client: vectord.Client, queue: str, model: ModelServer) -> None:

@@ -120,6 +120,8 @@ class Level:
         self._stored: dict[str, _Known] = earlier._stored if earlier else {name: one for name, one in found if one}
         self.prefixes: set[str] = earlier.prefixes if earlier else {one.prefix for one in self._stored.values()}
         """Those that calls have got, in any try."""
+        self._admitted: dict[str, _Known] = earlier._admitted if earlier else {}  # in any try of this execution
+        self._opened: set[str] = set()  # in this try
 
     def next_name(self, name: str) -> str:
         """Returns a name, with a number if this try has used it before."""
@@ -142,6 +144,7 @@ class Level:
         """Counts anew, for a framework that retries a function within one try."""
         with self._lock:
             self._uses.clear()
+            self._opened.clear()
             self._firsts.clear()
             self._contexts.clear()
 
@@ -156,7 +159,9 @@ class Level:
 
             first = self._firsts.setdefault(self.task._journal.full_name(step), (identity, described))
             doubt = _doubt(identity, described, *first) if self.task.can_have_steps else ""
-            return Call(self, identity, described.digest, self.use_name(step), doubt)
+            step = self.use_name(step)
+            self._opened.add(self.task._journal.full_name(step))
+            return Call(self, identity, described.digest, step, doubt)
 
     def _describe(self, identity: Identity) -> _Described:
         context = _describe(identity.context, identity.simplify)
@@ -217,6 +222,25 @@ class Call:
         if unreached:
             message = self._unknown(unreached[0])
             await follow_async(task._journal.until_reached(unreached, message, asyncio.get_running_loop()))
+        await self._await_earlier_tries()
+
+    async def _await_earlier_tries(self) -> None:
+        """A retry in the same execution must repeat the calls of earlier tries, as a replay must."""
+        level, journal = self.level, self.level.task._journal
+        step = journal.full_name(self.step)
+        if step in level._admitted:
+            return
+
+        with level._lock:
+            left = {name for name in level._admitted.keys() - level._opened if self._may_be(level._admitted[name])}
+        if left:
+            loop = asyncio.get_running_loop()
+            await follow_async(journal._until(journal.turns(), lambda: left <= level._opened, loop))
+        if left := left - level._opened:
+            journal.park(self._unknown(min(left)))
+
+        with level._lock:
+            level._admitted[step] = _Known(None if self.identity.name else _label(self.identity.agent), self.input, "")
 
     def adopt(self, prefix: str) -> str:
         """Continues a call whose steps were stored before calls had a step of their own."""

@@ -197,6 +197,13 @@ class Tracker:
                 record.edits = _stored(record.edits)
                 outer.take_over(record)
 
+    def so_far(self, record: _Record) -> Changes:
+        """Returns the changes of a running record. Later calls return the same ones first."""
+        with self._lock:
+            self._settle_others()
+            record.take_over(self._unclaimed)
+            return list(record.changes)
+
     def forget(self) -> None:
         """Keeps the changes of the caller's record out of its step, because a replay runs its code."""
         if (record := self._enclosing()) is not None:

@@ -32,6 +32,7 @@ from ._async.transport import AsyncTransport
 from ._checkpoints import Recent
 from ._effects import resumes_by_repeating
 from ._graphs import run
+from ._graphs.calls import call_name
 from ._graphs.delegation import delegation_tool
 from ._items import Index
 from ._requests import RETRY_SECONDS
@@ -41,7 +42,7 @@ from ._sync.client import Client
 from ._sync.items import Items
 from ._sync.transport import Transport
 
-__all__ = ["VectordSaver", "VectordStore", "delegation_tool", "run"]
+__all__ = ["VectordSaver", "VectordStore", "call_name", "delegation_tool", "run"]
 
 
 class VectordSaver(BaseCheckpointSaver[Any]):

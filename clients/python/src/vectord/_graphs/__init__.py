@@ -8,11 +8,12 @@ checkpoint and never looks at the steps before it, so a long run is as quick to 
 one.
 
     hooks.py      takes over the nodes from LangGraph
-    call_hooks.py takes over the calls of graphs and tools; only these two use its private names
+    call_hooks.py takes over the calls of graphs and tools
+    models.py     takes over the calls of chat models; only these three use private names
     patches.py    wraps LangGraph's functions, and refuses a version in which that does not work
     nodes.py      runs a node as a step
-    calls.py      finds the calls that a node has made before, in whichever order they come
-    identities.py describes such a call
+    calls.py      names the calls that a node makes
+    context.py    keeps what nodes do to the context
     loops.py      prepares a graph or a subgraph that continues at a checkpoint
     counts.py     lets the limits of a run go on counting
     thread.py     finds the checkpoint at which a run continues
@@ -41,10 +42,11 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphRecursionError
 
 from .. import AsyncRunningTask, Fail, StepPolicy
-from .._adapters import Streamed, unsupported
+from .._adapters import Streamed, checked_stream, unsupported
 from .._serde import StrictSerializer, response_classes
-from . import call_hooks, hooks, loops
+from . import call_hooks, hooks, loops, models
 from .callbacks import Callbacks
+from .context import Context
 from .nodes import Paused, Run, current, execute
 from .questions import AudienceOption, breakpoint_error
 from .thread import Graph, Thread
@@ -70,7 +72,8 @@ async def run(
     run gets the thread "TASK_ID/NAME", which expires with the task.
 
     The run is the step `name`, so a task that runs several graphs needs a name for each run. Each
-    node is a step within it, with the given `policy`, and may have steps of its own.
+    node is a step within it, with the given `policy`, and may have steps of its own. It is retried
+    only if the policy has `retries` or `retry_if`. Otherwise only its calls of chat models are.
 
     Each interrupt is a question. `audience` says who may answer: "staff", "customer", or a function
     that returns one of them for a question. With None, the queue decides.
@@ -86,18 +89,19 @@ async def run(
         raise unsupported("the config belongs to a node: call `ainvoke` with it, which is durable there")
     if graph.interrupt_before_nodes or graph.interrupt_after_nodes:
         raise breakpoint_error()
-    if stream not in (True, False, "text"):
-        raise ValueError(f"stream is {stream!r}, expected True, False or 'text'")
+    stream = checked_stream(stream)
 
     graph, saver = _with_saver(graph)
     policy = dataclasses.replace(policy or StepPolicy(), has_steps=True)
-    hooks.install(_HANDLERS, *call_hooks.PATCHES)
+    hooks.install(_HANDLERS, *call_hooks.PATCHES, *models.PATCHES)
+    of_nodes = dataclasses.replace(policy, renamed_from=None)
+    kept = Context(task, task._journal.stored_name(name, policy.renamed_from), context)  # pyright: ignore[reportPrivateUsage]
 
     async def whole_run() -> tuple[str, bytes]:
         var_child_runnable_config.set(None)  # inside a node, the graph would become a subgraph
         key = await task.step("start", lambda: str(uuid.uuid4()))
         thread = Thread(task, graph, saver, config, key)
-        output = await _continue(Run(task, thread, policy, audience, stream), input, context)
+        output = await kept.track(_continue(Run(task, thread, of_nodes, audience, stream, kept), input))
         return saver.serde.dumps_typed(output)
 
     stored = await task.step(name, whole_run, policy=dataclasses.replace(policy, timeout=None))
@@ -117,23 +121,20 @@ def _with_saver(graph: Graph) -> tuple[Graph, BaseCheckpointSaver[Any]]:
     return graph, saver
 
 
-async def _continue(run: Run, input: Any, context: Any) -> Any:
+async def _continue(run: Run, input: Any) -> Any:
     """Runs the rest of a graph. The caller is a step, whose context variables are its own."""
     current.set(run)
 
     graph = run.thread.graph
     input, config = await run.thread.open(input)
     config = merge_configs(config, {"callbacks": [Callbacks()]})
-    modes: Any = ["values", "messages"] if run.stream else ["values"]  # the second makes models stream
-    events = graph.astream(
-        input, config, context=context, stream_mode=modes, output_keys=graph.output_channels, durability="sync"
-    )
+    context, keys = run.context.value, graph.output_channels
+    events = graph.astream(input, config, context=context, stream_mode="values", output_keys=keys, durability="sync")
 
     output = None
     try:
-        async for mode, data in events:
-            if mode == "values":
-                output = data
+        async for values in events:
+            output = values
     except Paused as e:
         raise e.reason from None
     except GraphRecursionError as e:  # a retry would count from zero

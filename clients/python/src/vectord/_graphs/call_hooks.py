@@ -1,8 +1,8 @@
-"""Wraps the places where a node calls a graph, and where middleware calls a tool."""
+"""Wraps the places where a node calls a graph or a `@task`, and where middleware calls a tool."""
 
 # LangGraph's signatures have generic types without their arguments.
 # pyright: reportUnknownMemberType=false, reportUnknownVariableType=false, reportUnknownArgumentType=false
-# pyright: reportMissingTypeStubs=false
+# pyright: reportMissingTypeStubs=false, reportPrivateUsage=false
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from typing import Any
 from langchain_core.messages import ToolMessage
 from langgraph._internal._config import ensure_config
 from langgraph.prebuilt import ToolNode
-from langgraph.pregel import Pregel
+from langgraph.pregel import Pregel, _loop
 
-from .._adapters import fitted, setting
-from . import identities
+from .._adapters import setting
+from .._snapshots import is_same
 from .calls import Call, entered
 from .hooks import block_on, is_of_node, tool_label
-from .nodes import Node, current
+from .nodes import Node, Paused, current
 from .patches import Patch
 
 _END = object()
@@ -27,65 +27,84 @@ _END = object()
 
 def _stream(original: Any, graph: Any, input: Any, config: Any = None, **options: Any) -> Iterator[Any]:
     events = original(graph, input, config, **options)
-    node = current.get()
-    if not isinstance(node, Node):
-        return events
-
-    def as_call() -> Iterator[Any]:
-        call = _open_graph(node, graph, input, config, options.get("context"))
-        if call is not None and not call.is_settled:
-            block_on(call.settle())
-
-        with contextlib.closing(events):
-            while True:
-                with setting(entered, call):
-                    event = next(events, _END)
-                if event is _END:
-                    return
-                yield event
-
-    return as_call()
+    call = _open_graph(graph, input, config, options.get("context"))
+    return events if call is None else _events_of(call, events)
 
 
 def _astream(original: Any, graph: Any, input: Any, config: Any = None, **options: Any) -> AsyncIterator[Any]:
     events = original(graph, input, config, **options)
-    node = current.get()
-    if not isinstance(node, Node):
-        return events
+    call = _open_graph(graph, input, config, options.get("context"))
+    return events if call is None else _aevents_of(call, events)
 
-    async def as_call() -> AsyncIterator[Any]:
-        call = _open_graph(node, graph, input, config, options.get("context"))
-        if call is not None:
-            await call.settle()
 
-        async with contextlib.aclosing(events):
-            while True:
-                with setting(entered, call):  # the caller may read other graphs in between
-                    event = await anext(events, _END)
-                if event is _END:
-                    return
+def _events_of(call: Call, events: Any) -> Iterator[Any]:
+    def next_event() -> Any:
+        with setting(entered, call):  # the caller may read other graphs in between
+            return next(events, _END)
+
+    with contextlib.closing(events), call.opened():
+        block_on(call.begin())
+        try:
+            while (event := next_event()) is not _END:
                 yield event
+        except Exception as e:
+            if not isinstance(e, Paused):
+                block_on(call.end())
+            raise
+        block_on(call.end())
 
-    return as_call()
+
+async def _aevents_of(call: Call, events: Any) -> AsyncIterator[Any]:
+    async def next_event() -> Any:
+        with setting(entered, call):
+            return await anext(events, _END)
+
+    async with contextlib.aclosing(events):
+        with call.opened():
+            await call.begin()
+            try:
+                while (event := await next_event()) is not _END:
+                    yield event
+            except Exception as e:
+                if not isinstance(e, Paused):
+                    await call.end()
+                raise
+            await call.end()
 
 
-def _open_graph(node: Node, graph: Any, input: Any, config: Any, context: Any) -> Call | None:
-    """Returns None for a graph that is the whole node, or that has a thread of its own."""
+def _open_graph(graph: Any, input: Any, config: Any, context: Any) -> Call | None:
+    """Returns None outside of nodes, and for a graph that is the whole node or has a thread of its own."""
+    node = current.get()
+    if not isinstance(node, Node) or node.work.is_graph:
+        return None
     config = ensure_config(graph.config, config)
-    if node.work.is_graph or not is_of_node(config):
+    if not is_of_node(config):
         return None
 
-    configurable = config.get("configurable", {})
-    settings = {key: value for key, value in configurable.items() if not key.startswith(("__", "checkpoint_"))}
-    identity = identities.of_graph(graph, input, [settings, context])
-    if graph.checkpointer is not True:
-        return node.calls.open(identity)
+    # All calls of the node inherit its settings and its context, so these tell none from another.
+    settings = {
+        key: value
+        for key, value in config.get("configurable", {}).items()
+        if not key.startswith(("__", "checkpoint_")) and not is_same(value, node.work.settings.get(key))
+    }
+    return node.calls.of_graph(graph, input, settings, None if context is node.run.context.value else context)
 
-    # Such a graph finds the memory of earlier runs by its position.
-    position = node.calls.scope().count("graphs with memory")
-    call = node.calls.open(identity._replace(essence=[identity.essence, position]))
-    call.is_positional = True
-    return call
+
+def _accept_task(original: Any, *args: Any, **kwargs: Any) -> Any:
+    return _without_writes(original(*args, **kwargs))
+
+
+async def _aaccept_task(original: Any, *args: Any, **kwargs: Any) -> Any:
+    return _without_writes(await original(*args, **kwargs))
+
+
+def _without_writes(task: Any) -> Any:
+    """Makes a finished `@task` pass through its step. LangGraph would return it at once, out of order."""
+    node, call = current.get(), entered.get()
+    if task is not None and call is not None and isinstance(node, Node) and node.run.task.can_have_steps:
+        call.found = list(task.writes)
+        task.writes.clear()
+    return task
 
 
 def _call_tool(original: Any, tools: Any, request: Any, *args: Any, **kwargs: Any) -> Any:
@@ -94,8 +113,8 @@ def _call_tool(original: Any, tools: Any, request: Any, *args: Any, **kwargs: An
         return original(tools, request, *args, **kwargs)
 
     with _tool_use(node, request.tool_call) as use:
-        if use.is_new:
-            block_on(use.store())
+        if use.new_call is not None:
+            block_on(use.new_call.begin())
         with use.own_names():
             return use.ended(original(tools, request, *args, **kwargs))
 
@@ -106,8 +125,8 @@ async def _acall_tool(original: Any, tools: Any, request: Any, *args: Any, **kwa
         return await original(tools, request, *args, **kwargs)
 
     with _tool_use(node, request.tool_call) as use:
-        if use.is_new:
-            await use.store()
+        if use.new_call is not None:
+            await use.new_call.begin()
         with use.own_names():
             return use.ended(await original(tools, request, *args, **kwargs))
 
@@ -117,21 +136,13 @@ class _ToolUse:
 
     def __init__(self, node: Node, call: Call | None, *, is_new: bool) -> None:
         self.call = call
-        """None for the model's own call, whose steps need no tag."""
-        self.is_new = is_new
+        """None for the model's own call, whose steps need no prefix."""
+        self.new_call = call if is_new else None
         self.has_succeeded = False
         self._node = node
 
-    async def store(self) -> None:
-        """Gives the call a step, because the tool may have none by which a replay could know it."""
-        assert self.call is not None
-        await self.call.settle()
-
-        self.call.note_step()
-        await self._node.run.task.step(fitted(f"{self.call.tag} {self.call.name}"), lambda: None)
-
     def own_names(self) -> contextlib.AbstractContextManager[None]:
-        return self._node.run.journal.prefixed("" if self.call is None else f"{self.call.tag}: ")
+        return self._node.run.journal.prefixed("" if self.call is None else self.call.prefix)
 
     def ended(self, result: Any) -> Any:
         self.has_succeeded = not (isinstance(result, ToolMessage) and result.status == "error")
@@ -141,17 +152,16 @@ class _ToolUse:
 @contextlib.contextmanager
 def _tool_use(node: Node, tool_call: Any) -> Generator[_ToolUse]:
     """Only a retry, which has the arguments of a failed execution, finds the steps of that one."""
-    identity = identities.of_tool(tool_call)
-    failed = node.failed_tools.setdefault(ascii(identity), [])
+    failed = node.failed_tools.setdefault(tool_label(tool_call), [])
 
     if failed:
         use = _ToolUse(node, failed.pop(), is_new=False)
         node.run.journal.restart_outer_step()
-        node.calls.free_names()
-    elif tool_label(tool_call) == node.work.tool and node.calls.scope().count("the model's call") == 1:
+        node.calls.forget("job")
+    elif tool_label(tool_call) == node.work.tool and node.calls.count("the model's call") == 1:
         use = _ToolUse(node, None, is_new=False)
     else:
-        use = _ToolUse(node, node.calls.open(identity), is_new=True)
+        use = _ToolUse(node, node.calls.of_tool(tool_call), is_new=True)
 
     try:
         yield use
@@ -161,10 +171,13 @@ def _tool_use(node: Node, tool_call: Any) -> Generator[_ToolUse]:
 
 
 _OF_TOOL = "self request input_type config"
+_OF_PUSH = "self task write_idx call"
 
 PATCHES = (
     Patch(Pregel, "stream", None, _stream, probe_calls=1),
     Patch(Pregel, "astream", None, _astream, probe_calls=1),
+    Patch(_loop.SyncPregelLoop, "accept_push", _OF_PUSH, _accept_task, probe_calls=1),
+    Patch(_loop.AsyncPregelLoop, "aaccept_push", _OF_PUSH, _aaccept_task, probe_calls=1),
     Patch(ToolNode, "_execute_tool_sync", _OF_TOOL, _call_tool, probe_calls=1),
     Patch(ToolNode, "_execute_tool_async", _OF_TOOL, _acall_tool, probe_calls=1),
 )

@@ -31,15 +31,9 @@ class Callbacks(BaseCallbackHandler):
 
     def on_llm_end(self, response: LLMResult, *, run_id: UUID, **kwargs: Any) -> None:
         generation = next((one for generations in response.generations for one in generations), None)
-        if not isinstance(generation, ChatGeneration) or not isinstance(generation.message, AIMessage):
-            return
-
-        if _has_broken_off(generation.message):
-            error = ConnectionError("the model's stream ended before its response was complete")
-            self.on_llm_error(error, run_id=run_id)
-            raise error
-        if isinstance(node := current.get(), Node):
-            node.stream.end_text(run_id, generation.message)
+        message = generation.message if isinstance(generation, ChatGeneration) else None
+        if isinstance(node := current.get(), Node) and isinstance(message, AIMessage):
+            node.stream.end_text(run_id, message)
 
     def on_llm_error(self, error: BaseException, *, run_id: UUID, **kwargs: Any) -> None:
         if isinstance(node := current.get(), Node) and isinstance(error, Exception):
@@ -48,10 +42,3 @@ class Callbacks(BaseCallbackHandler):
     def on_tool_start(self, serialized: Any, input_str: str, **kwargs: Any) -> None:
         if isinstance(node := current.get(), Node) and (id := kwargs.get("tool_call_id")):
             node.questions.check_call(id)
-
-
-def _has_broken_off(message: AIMessage) -> bool:
-    """Reports whether a stream from an OpenAI API has no end. LangChain would take it as the answer."""
-    details = message.response_metadata
-    ended = details.get("finish_reason") or details.get("status")  # a chat, or a response
-    return details.get("model_provider") == "openai" and not ended

@@ -35,7 +35,8 @@ def delegation_tool(
     async def call(job: str) -> Any:
         node = current.get()
         if isinstance(node, Node):  # the node or the tool may delegate other jobs, too
-            step = node.calls.next_name(f"delegate {arguments_digest([job])}")
+            step = f"delegate {arguments_digest([job])}"
+            step += f" {node.calls.count('job', step)}"
             ended = await node.run.task.step(step, outcome, job, policy=StepPolicy(has_steps=True))
         else:
             ended = await outcome(job)

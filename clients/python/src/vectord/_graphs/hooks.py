@@ -21,7 +21,7 @@ import copy
 import dataclasses
 import functools
 import itertools
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, MutableSequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, MutableSequence, Sequence
 from typing import Any, Literal, NamedTuple
 
 from langchain_core.runnables import RunnableConfig
@@ -30,11 +30,14 @@ from langgraph._internal import _constants as keys
 from langgraph.channels import UntrackedValue
 from langgraph.constants import START
 from langgraph.prebuilt import ToolNode
-from langgraph.pregel import Pregel, _loop, _messages, _runner
+from langgraph.pregel import Pregel, _loop, _messages, _retry, _runner
+from langgraph.types import RetryPolicy
 
+from .. import StepPolicy
 from .._adapters import arguments_digest, setting
 from .._worker.callers import blocks_loop
-from . import calls, identities, patches
+from .._worker.policy import RETRIES_MAX
+from . import calls, patches
 from .patches import Patch
 
 SUBGRAPHS_PER_TOOL_MAX = 1000
@@ -64,7 +67,8 @@ class Work:
     code: frozenset[object] = frozenset()
     """The code objects of the application's functions that do the work."""
     is_graph: bool = False
-    has_retries: bool = False
+    retry_policies: Sequence[RetryPolicy] = ()
+    has_cache: bool = False
     has_subgraphs: bool = False
     first_subgraph: int = 0
     on_attempt: Callable[[], None] = lambda: None
@@ -73,30 +77,30 @@ class Work:
     """Of the tasks that this work has called."""
 
     @property
-    def _settings(self) -> dict[str, Any]:
+    def settings(self) -> dict[str, Any]:
         return self.config[keys.CONF]
 
     @property
     def id(self) -> str:
-        return self._settings[keys.CONFIG_KEY_TASK_ID]
+        return self.settings[keys.CONFIG_KEY_TASK_ID]
 
     @property
     def checkpoint(self) -> str:
         """The checkpoint of the work's own graph at which its superstep has begun."""
-        return self._settings[keys.CONFIG_KEY_CHECKPOINT_MAP][self.graph_namespace]
+        return self.settings[keys.CONFIG_KEY_CHECKPOINT_MAP][self.graph_namespace]
 
     @property
     def graph_namespace(self) -> str:
         """Empty in the graph that was invoked first."""
-        return self._settings[keys.CONFIG_KEY_CHECKPOINT_NS].rpartition(keys.NS_SEP)[0]
+        return self.settings[keys.CONFIG_KEY_CHECKPOINT_NS].rpartition(keys.NS_SEP)[0]
 
     @property
     def root_checkpoint(self) -> str:
-        return self._settings[keys.CONFIG_KEY_CHECKPOINT_MAP][""]
+        return self.settings[keys.CONFIG_KEY_CHECKPOINT_MAP][""]
 
     @property
     def is_checkpointed(self) -> bool:
-        return bool(self._settings.get(keys.CONFIG_KEY_CHECKPOINTER))
+        return bool(self.settings.get(keys.CONFIG_KEY_CHECKPOINTER))
 
     @property
     def superstep(self) -> int:
@@ -104,13 +108,13 @@ class Work:
 
     @property
     def channels(self) -> Mapping[str, Any]:
-        return self._settings[keys.CONFIG_KEY_READ].args[1]
+        return self.settings[keys.CONFIG_KEY_READ].args[1]
 
     def read(self, channel: str, *, with_writes: bool = False) -> Any:
         """Returns the value of a channel of the graph, or None."""
         if channel not in self.channels:
             return None
-        return self._settings[keys.CONFIG_KEY_READ]([channel], with_writes).get(channel)
+        return self.settings[keys.CONFIG_KEY_READ]([channel], with_writes).get(channel)
 
     @property
     def result(self) -> Any:
@@ -123,9 +127,21 @@ class Work:
     def _is_untracked(self, write: Write) -> bool:
         return isinstance(self.channels.get(write[0]), UntrackedValue)
 
+    def with_retries(self, policy: StepPolicy) -> StepPolicy:
+        """Returns a policy that retries a step within this work as LangGraph would retry the work."""
+        failures = itertools.count(1)
+
+        def retry_if(error: Exception) -> bool:
+            matching = next((one for one in self.retry_policies if _retry._should_retry_on(one, error)), None)
+            return matching is not None and next(failures) < matching.max_attempts
+
+        retries = min(max(1, *(one.max_attempts for one in self.retry_policies)) - 1, RETRIES_MAX)
+        backoff = max(self.retry_policies[0].initial_interval, 0.001)
+        return dataclasses.replace(policy, retries=retries, retry_if=retry_if, backoff=backoff)
+
     def rewind(self, answers: list[Any], *, resumes_subgraphs: bool) -> None:
         """Prepares an attempt, which must find the tasks and subgraphs of the earlier ones."""
-        scratchpad = self._settings[keys.CONFIG_KEY_SCRATCHPAD]
+        scratchpad = self.settings[keys.CONFIG_KEY_SCRATCHPAD]
         scratchpad.resume[:] = answers
 
         # The runner keeps this frozen object, so a copy would not reach it.
@@ -133,7 +149,7 @@ class Work:
         object.__setattr__(scratchpad, "call_counter", _call_counter(0))
         object.__setattr__(scratchpad, "subgraph_counter", _call_counter(self.first_subgraph))
         if resumes_subgraphs:
-            self._settings[keys.CONFIG_KEY_RESUMING] = True
+            self.settings[keys.CONFIG_KEY_RESUMING] = True
 
     def finish(self) -> list[Write]:
         """Completes the writes, and returns those that may be stored. Messages get their IDs now,
@@ -152,7 +168,7 @@ def _call_counter(first: int) -> Callable[[], int]:
 
     def number() -> int:
         call = calls.entered.get()
-        return next(positions) if call is None or call.is_positional else call.number
+        return next(positions) if call is None or call.number is None else call.number
 
     return number
 
@@ -247,7 +263,7 @@ def install(handlers: Handlers, *more: Patch) -> None:
 
     def work_wrapper(describe: Callable[..., Work | None], *, is_async: bool) -> Callable[..., Any]:
         def wrapper(original: Any, *args: Any, **kwargs: Any) -> Any:
-            call = original if is_async else functools.partial(_in_thread, original)
+            call = original if is_async else functools.partial(in_thread, original)
             work = describe(call, *args, **kwargs) if handlers.is_active() else None
             if work is None:
                 return original(*args, **kwargs)
@@ -306,7 +322,7 @@ def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dic
     async def call(work: Work) -> Any:
         def call_task(function: Any, arguments: Any, **options: Any) -> Future:
             present = calls.present.get()
-            with setting(calls.entered, present and present.open(identities.of_task(function, arguments))):
+            with setting(calls.entered, present and present.of_task(function, arguments)):
                 future = configurable[keys.CONFIG_KEY_CALL](function, arguments, **options)
             work.futures.append(future)
             return future
@@ -329,7 +345,8 @@ def _node_work(original: Any, task: Any, retry_policy: Any, *, configurable: dic
     work.origin = calls.entered.get()
     work.code = _code_of(runnable, tool_call)
     work.is_graph = isinstance(runnable, Pregel)
-    work.has_retries = bool(task.retry_policy or retry_policy)
+    work.retry_policies = task.retry_policy or retry_policy or ()
+    work.has_cache = task.cache_key is not None
     work.has_subgraphs = bool(task.subgraphs)
     return work
 
@@ -428,7 +445,7 @@ def _is_in_event_loop() -> bool:
     return True
 
 
-async def _in_thread(function: Any, *args: Any, **kwargs: Any) -> Any:
+async def in_thread(function: Any, *args: Any, **kwargs: Any) -> Any:
     return await asyncio.wrap_future(_start_thread(function, *args, **kwargs))
 
 

@@ -18,16 +18,17 @@ import contextvars
 import dataclasses
 import itertools
 import traceback
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any
 
 from langgraph.errors import GraphBubbleUp, GraphInterrupt, GraphRecursionError, ParentCommand, is_invalid_resume
 
 from .. import AsyncRunningTask, Fail, StepPolicy, errors
-from .._adapters import Streamed, fitted, setting
+from .._adapters import Streamed, fitted, tool_policy
 from .._worker.journal import Journal
-from .._worker.journal.state import latest_step
+from .._worker.policy import InPlacePolicy
 from . import calls, counts
+from .context import Context
 from .hooks import Future, Work, Write
 from .questions import AudienceOption, Questions
 from .stream import NodeStream
@@ -59,11 +60,16 @@ class Run:
     policy: StepPolicy
     audience: AudienceOption
     stream: Streamed
+    context: Context
     children: set[Node] = dataclasses.field(default_factory=set["Node"])
 
     @property
     def journal(self) -> Journal:
         return self.thread.journal
+
+    @property
+    def asks_for_retries(self) -> bool:
+        return self.policy.retries is not None or self.policy.retry_if is not None
 
 
 current: contextvars.ContextVar[Run | Node | None] = contextvars.ContextVar("vectord_node", default=None)
@@ -83,7 +89,7 @@ async def execute(work: Work) -> Any:
 
     try:
         node = Node(parent, work)
-        with node.run.journal.steps_of_adapter(may_be_skipped=True):
+        with node.run.journal.steps_of_adapter(may_be_skipped=work.kind != "task"):
             return await node.execute()
     except (errors.Suspended, errors.Stopped) as e:
         raise Paused(e) from None
@@ -107,18 +113,22 @@ class Node:
         self.run: Run = parent if isinstance(parent, Run) else parent.run
         self.work = work
         self.children: set[Node] = set()  # whose steps run
-        self.calls = calls.Calls(self.run.journal, self._is_caller_in_branch)
+        self.calls = calls.Calls(self.run.thread, self._is_caller_in_branch)
         self.failed_tools: dict[str, list[calls.Call | None]] = {}
-        """The calls of the present attempt that middleware may retry, by their identities."""
+        """The calls of the present attempt that middleware may retry, by their labels."""
         self.questions = Questions(self.run.thread, self.run.audience, work)
         self.stream: NodeStream = NodeStream(
             self.run.thread, work, self.run.stream, parent.stream if isinstance(parent, Node) else None
         )
 
+        self.step: str | None = None
+        """The full name of its step, once that runs."""
+
         self._parent = parent
         self._ended: concurrent.futures.Future[None] = concurrent.futures.Future()
         self._has_run = False  # in this process; otherwise the step's result has the writes
         self._has_subgraph = False
+        self._retry_numbers = itertools.count(1)
         self._command: ParentCommand | None = None
 
     async def execute(self) -> Any:
@@ -127,8 +137,7 @@ class Node:
             parent._has_subgraph = True
 
         try:
-            with setting(latest_step, latest_step.get()):  # a checkpoint may spare a replay this step
-                step = await self._take_step()
+            step = await self._take_step()
         except (Exception, errors.Suspended):
             work.writes.clear()
             await self._wait_for_siblings()
@@ -136,7 +145,6 @@ class Node:
 
         if work.kind == "node":
             await counts.note_writes(self.run.thread, work, step)
-        if work.kind != "tool":
             await self.run.thread.mark(work.root_checkpoint, step, self.stream.message_ids)
         if self._command is not None:
             await self._wait_for_siblings()
@@ -148,9 +156,8 @@ class Node:
         run, origin = self.run, self.work.origin
         self._parent.children.add(self)
         try:
-            if origin is not None:
-                await origin.settle()
-                origin.note_step()
+            if origin is not None and self.work.kind == "task":
+                await origin.admit()
 
             name = self._name()
             for repeats in itertools.count():
@@ -167,24 +174,43 @@ class Node:
     def _name(self) -> str:
         work = self.work
         if work.origin is not None:
-            own_name = work.name if work.kind == "task" else f"{work.superstep} {work.label}"
-            return f"{work.origin.tag} {own_name}"
+            return work.origin.step if work.kind == "task" else f"{work.origin.prefix}{work.superstep} {work.label}"
         if work.kind != "node":
             return work.label
         if isinstance(self._parent, Run):
             return f"{self.run.thread.number_of(work.root_checkpoint)} {work.label}"
         return f"{work.superstep} {work.label}"
 
+    @property
+    def has_retries(self) -> bool:
+        """Whether the program has said how often the node runs after an error."""
+        return bool(self.work.retry_policies) or self.run.asks_for_retries
+
+    async def retry_in_place(self, name: str, function: Callable[[], Awaitable[None]]) -> None:
+        """Tries a function as a new step, whose backoff does not make the node start over."""
+        names = (f"{name} {number}" for number in self._retry_numbers)
+        step = next(one for one in names if not self.run.task.has_step(one))
+        policy = InPlacePolicy(backoff=self.run.policy.backoff, max_backoff=self.run.policy.max_backoff)
+        with self.run.journal.steps_of_adapter(may_be_skipped=True):
+            await self.run.task.step(step, function, policy=policy)
+
     def _policy(self) -> StepPolicy:
-        policy = self.run.policy
-        if self.work.has_retries and policy.retries is None:  # they would multiply
+        policy = tool_policy(self.run.policy)
+        retrying = next((work for work in self._works_outwards() if work.retry_policies), None)
+        if retrying is self.work and policy.retries is None:  # they would multiply
             policy = dataclasses.replace(policy, retries=0)
+        elif retrying is not None and not self.run.asks_for_retries:  # its next attempt would get the stored error
+            policy = retrying.with_retries(policy)
         if self.work.has_subgraphs:  # each of their nodes has the timeout
             policy = dataclasses.replace(policy, timeout=None)
         return policy
 
     async def _try(self) -> Stored:
         """The function of the step. It runs the node until no interrupt is left."""
+        self.step = self.run.task.current_step
+        if self.work.has_cache and self._take_found():
+            return self._encode(list(self.work.writes), None)
+
         current.set(self)
         calls.present.set(self.calls)
         self.work.on_attempt = self._begin_attempt
@@ -198,6 +224,9 @@ class Node:
         writes = self.work.finish()
         command = None if self._command is None else self._command.args[0]
         await self.stream.finish(command, self.questions.changed)
+        await self.run.context.store_changes()
+        if self.work.kind == "task" and self.stream.message_ids:  # after the step, it would lose its turn
+            await self.run.thread.mark(self.work.root_checkpoint, str(self.step), self.stream.message_ids)
 
         self._has_run = True
         return self._encode(writes, command)
@@ -278,10 +307,18 @@ class Node:
         is_copy = self.work.kind == "node" and self.work.is_checkpointed and command is None
         return (kind, data) if len(data) <= (COPY_BYTES_MAX if is_copy else ONLY_COPY_BYTES_MAX) else None
 
+    def _take_found(self) -> bool:
+        """Takes the writes that LangGraph has for a `@task`. Returns False if there are none."""
+        origin = self.work.origin
+        if self.work.kind == "task" and origin is not None and origin.found:
+            self.work.writes.extend(origin.found)
+            self._has_run = True
+        return self._has_run
+
     def _restore(self, stored: Stored) -> bool:
         """Takes the writes from the result of the step. Returns False if it lacks them."""
         if stored is None:
-            return False
+            return self._take_found()
 
         writes, command = self.run.thread.saver.serde.loads_typed(stored)
         self.work.writes.clear()

@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import langsmith
+from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage
 from langchain_core.tools import StructuredTool
 from langgraph.func import task
@@ -91,7 +92,7 @@ def _wrap(patch: Patch) -> None:
 
 
 def _probe() -> list[str]:
-    """Runs a graph with and without asyncio, and returns the wrapped functions that it calls.
+    """Runs a graph and a model with and without asyncio. Returns the wrapped functions that they call.
 
     LangGraph starts its four works in three ways: the input alone, two nodes side by side, and a
     `@task`.
@@ -115,6 +116,10 @@ def _probe() -> list[str]:
             graph = builder.compile()
             graph.invoke(input)
             asyncio.run(graph.ainvoke(input))
+
+            model = GenericFakeChatModel(messages=iter("ab"), cache=False)
+            model.invoke("", stream=True)
+            asyncio.run(model.ainvoke("", stream=True))
     except Exception as e:
         raise _unfit(f"a small graph fails with {e!r}") from e
     return called

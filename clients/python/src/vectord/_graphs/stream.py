@@ -100,12 +100,21 @@ class NodeStream:
             self.add_words(run_id, str(message.text))
         text.is_running = False
 
+    def has_text(self, run_id: UUID) -> bool:
+        return run_id in self._texts
+
     def drop_text(self, run_id: UUID) -> None:
-        """Takes back the words of a call that has failed. The node may try another model."""
-        dropped = self._texts.pop(run_id, None)
+        """Forgets a call that has failed. The node may try another model."""
+        self.clear_text(run_id)
+        self._texts.pop(run_id, None)
+
+    def clear_text(self, run_id: UUID) -> None:
+        """Takes back the words of a call."""
+        dropped = self._texts.get(run_id)
         if dropped is None or not any(dropped.words):
             return
 
+        dropped.words.clear()
         self._task.retract()
         for text in list(self._texts.values()):
             if text.step == dropped.step:

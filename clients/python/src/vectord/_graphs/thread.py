@@ -28,6 +28,7 @@ from langgraph.pregel import Pregel
 from .. import AsyncRunningTask, Fail
 from .._worker.journal import Journal
 from .._worker.journal.names import WITHIN
+from .._worker.policy import UNCHECKED
 
 RUN_KEY = "vectord_run"  # in the metadata of a checkpoint
 START_KEY = "vectord_start"  # there too: the task's ID, and the name of the run's first step
@@ -113,13 +114,11 @@ class Thread:
     @functools.cached_property
     def denials(self) -> dict[str, str | None]:
         """The reasons for which people have denied tool calls, by the IDs of the calls."""
-        steps = self.journal.known.by_name.values() if self.journal.known is not None else ()
-        denials = (step for step in steps if DENIAL in step.name and step.status == "completed")
-        return {step.name.rpartition(DENIAL)[2]: msgspec.json.decode(step.result) for step in denials}
+        return stored_results(self.journal, DENIAL)
 
     async def deny(self, question: str, call_id: str, reason: str | None) -> None:
         """Stores a denial for the node that sends the call's result, perhaps in a later run."""
-        self.denials[call_id] = await self.task.step(f"{question}{DENIAL}{call_id}", lambda: reason)
+        self.denials[call_id] = await self.task.step(f"{question}{DENIAL}{call_id}", lambda: reason, policy=UNCHECKED)
 
     async def _resume(self, head: CheckpointTuple, newest: CheckpointTuple) -> RunnableConfig:
         """Goes back from the run's newest checkpoint to the last superstep that the task remembers."""
@@ -174,6 +173,13 @@ class Thread:
 
     def _at(self, checkpoint: str, namespace: str = "") -> RunnableConfig:
         return merge_configs(self._config, {"configurable": {"checkpoint_ns": namespace, "checkpoint_id": checkpoint}})
+
+
+def stored_results(journal: Journal, part: str) -> dict[str, Any]:
+    """Returns the results of earlier runs' steps with a part in their names, by the rest of the names."""
+    steps = journal.known.by_name.values() if journal.known is not None else ()
+    found = (step for step in steps if part in step.name and step.status == "completed")
+    return {step.name.rpartition(part)[2]: msgspec.json.decode(step.result) for step in found}
 
 
 def _marks(checkpoint: CheckpointTuple) -> list[Mark]:

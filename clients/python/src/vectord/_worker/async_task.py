@@ -23,7 +23,7 @@ from .journal.state import Step
 from .journal.turns import Operation
 from .outcomes import Outcome
 from .pauses import follow_async
-from .policy import DEFAULT, StepPolicy
+from .policy import DEFAULT, InPlacePolicy, StepPolicy
 from .sender import Entry, Signal
 from .task import (
     LINGER_SECONDS,
@@ -232,7 +232,7 @@ class AsyncRunningTask(BaseTask):
                     return
                 raise
 
-            if not 0 < backoff <= SHORT_BACKOFF_SECONDS:
+            if not backoff or (backoff > SHORT_BACKOFF_SECONDS and not isinstance(call.policy, InPlacePolicy)):
                 return
 
             await asyncio.sleep(backoff)

@@ -64,6 +64,10 @@ class StepPolicy:
         return None if self.timeout is None else _json.milliseconds(self.timeout) / 1000
 
 
+class InPlacePolicy(StepPolicy):
+    """For an async step that keeps its worker during any backoff, because its caller must not start over."""
+
+
 def check_ignore(ignore: object) -> None:
     if isinstance(ignore, str):
         raise TypeError(f"ignore is {ignore!r}, expected a list of names")
