@@ -265,7 +265,6 @@ class BaseTask:
             self._journal.reject("invalid_step", message)
 
         journal = self._journal
-        journal.note_step_of(_flow())
         name, signature = journal.stored_name(name, policy.renamed_from), None
         if journal.needs_signature(name):
             signature = signatures.of_call(self.id, function, args, kwargs, policy.ignore, is_new=policy.new)
@@ -288,9 +287,6 @@ class BaseTask:
 
     def _await_wait(self, open_wait: Callable[[], Open | Ended]) -> tuple[Operation, Open | Ended]:
         """Reaches a wait, and opens its operation."""
-        if self.in_branch:
-            self._journal.note_wait_in_branch()
-
         turns = self._journal.turns()
         with turns.arrival():
             try:

@@ -23,9 +23,6 @@ from .turns import Operation, Turns
 _prefix: contextvars.ContextVar[tuple[Step | None, str]] = contextvars.ContextVar("vectord_prefix", default=(None, ""))
 """An outer step, and the text that begins the names of the caller's steps in it."""
 
-latest_step: contextvars.ContextVar[str] = contextvars.ContextVar("vectord_latest_step", default="")
-"""The step or wait that the caller's branch has reached last. It tells branches apart."""
-
 _adapter_place: contextvars.ContextVar[tuple[object, bool]] = contextvars.ContextVar("vectord_adapter", default=(None, False))
 """The outer step, or the journal, in which the caller's steps are an adapter's own, and whether a
 replay may skip them."""
@@ -115,8 +112,6 @@ class RunState(_scope.Run):
         self._mismatched: set[str] = set()  # stored steps that this run has reached with other inputs
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
-        self._first_flows: dict[str | None, object] = {}  # by outer step, see `note_step_of`
-        self._overlapped: set[str | None] = set()  # the outer steps whose functions have steps in branches
         self._idle: dict[Signal, Step | None] = {}  # each wakes when no step runs within its step
         self.begun = 0
         """How many steps have begun."""
@@ -213,28 +208,9 @@ class RunState(_scope.Run):
         """Reports whether the caller runs in a step that may have no steps of its own."""
         return self.current_step() is not None and self.outer_step() is None
 
-    def has_had_parallel_steps(self) -> bool:
-        """Reports whether branches of the caller's function have had steps. What follows may depend
-        on which of them has ended first."""
-        with self._lock:
-            outer = self.outer_step()
-            return (outer and outer.name) in self._overlapped or not self._is_idle(outer)
-
-    def note_step_of(self, flow: object) -> None:
-        """Notes the thread and the asyncio task that reach a step, stored or not."""
-        with self._lock:
-            if self.is_adapters():
-                return
-
-            outer = self.outer_step()
-            name = outer and outer.name
-            if self._first_flows.setdefault(name, flow) != flow:
-                self._overlapped.add(name)
-
     @contextlib.contextmanager
     def steps_of_adapter(self, *, may_be_skipped: bool = False) -> Generator[None]:
-        """Hides the steps of a block from `note_step_of`, and spares them the checks of signatures.
-        Frameworks use asyncio tasks of their own, which are no branches of the application.
+        """Spares the steps of a block the checks of signatures, because an adapter has a rule of its own.
 
         No replay waits for steps that `may_be_skipped`, as a framework does with its own checkpoints.
         """
@@ -243,12 +219,6 @@ class RunState(_scope.Run):
             yield
         finally:
             _adapter_place.reset(token)
-
-    def note_wait_in_branch(self) -> None:
-        """Counts a wait of the caller as a parallel step."""
-        with self._lock:
-            outer = self.outer_step()
-            self._overlapped.add(outer and outer.name)
 
     def full_name(self, name: str) -> str:
         """Returns the name under which the caller's step of this name is stored."""

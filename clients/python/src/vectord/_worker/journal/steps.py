@@ -18,7 +18,7 @@ from ..policy import StepPolicy, retry_fields
 from ..sender import Entry, Signal
 from .names import NAME_BYTES_MAX, is_name
 from .replay import Replay
-from .state import Step, latest_step, within_field
+from .state import Step, within_field
 from .turns import Operation, next_order
 
 RUNNING_AFTER_SECONDS = 0.5
@@ -64,8 +64,6 @@ class FunctionSteps(Replay):
         if step.inner:
             with self._lock:
                 self._free_inner(step)
-        latest_step.set(step.name)
-        self._first_flows.pop(step.name, None)
         step.trying = _scope.Try(step.name, announced=self.is_limited(step.name), flow=flow)
         return step.trying
 
@@ -238,7 +236,6 @@ class FunctionSteps(Replay):
                 self.not_undone = f"the {kind} {name!r} cannot undo work: use a task.step"
             self.stop_last_run()
         self._used.add(name)
-        latest_step.set(name)
         if outer_steps := self._outer_steps():
             outer_steps[0].inner[name] = None
         if starts:
