@@ -356,6 +356,7 @@ def test_changed_context_parks(start: Start, model: ModelServer) -> None:
     assert len(model.requests) == 1
 
 
+@long
 def test_semaphore_keeps_its_order(start: Start, model: ModelServer) -> None:
     """The replay finds alice's call stored, and bob's new. Bob must not get the permit first."""
     echo(model)
