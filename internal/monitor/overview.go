@@ -249,7 +249,7 @@ func (w *warnings) addQueue(q *api.QueueInfo) {
 		w.add(LevelWarning, path+"/dead_letters", "%s of queue %q failed.", tasks(n), q.Name)
 	}
 	if q.DeadLetterWarning != "" {
-		w.add(LevelError, path+"/dead_letters", "In queue %q, %s.", q.Name, q.DeadLetterWarning)
+		w.add(LevelWarning, path+"/dead_letters", "In queue %q, %s.", q.Name, q.DeadLetterWarning)
 	}
 	if n := counts[api.TaskInputRequired]; n > 0 {
 		w.add(LevelWarning, path, "Somebody must answer the questions of %s in queue %q.", tasks(n), q.Name)
