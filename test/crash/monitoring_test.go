@@ -217,7 +217,7 @@ func TestAlerts(t *testing.T) {
 		path string
 		body object
 	}{
-		{"/queues/q", object{"lease_seconds": 1}},
+		{"/queues/q", object{"lease_seconds": 1, "max_dead_letter_bytes": 1}},
 		{"/queues/q/webhook", object{"url": receiver, "secrets": []string{"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"}}},
 		{"/agents/a", object{"queues": []string{"q"}, "capacity": 10}},
 		{"/collections/crash", object{"vectors": object{"size": 1, "distance": "Dot"}}},
@@ -266,6 +266,7 @@ func TestAlerts(t *testing.T) {
 	m.waitForAlert("VectordTimeJumped")
 	m.waitForAlert("VectordLogNotTrimmed")
 	m.waitForAlert("VectordTasksFail")
+	m.waitForAlert("VectordDeadLettersNearLimit")
 	m.waitForAlert("VectordLeasesExpire")
 	m.waitForAlert("VectordWritesRefused")
 	m.waitForAlert("VectordCertificateExpires")
