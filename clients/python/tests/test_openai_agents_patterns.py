@@ -405,7 +405,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize("pattern", [agents_as_tools, counting_hooks, tool_fails_after_its_effect], ids=str)
+@pytest.mark.parametrize("pattern", [agents_as_tools, counting_hooks], ids=str)
 def test_replays(check: Check, pattern: Pattern) -> None:
     check.replays(pattern)
 

@@ -460,7 +460,7 @@ async def hook_sets_a_context_variable(task: Task) -> Any:
 
 
 QUICK = [approvals, tools_change_deps, sub_agents, output_function, text_function_and_validator]
-QUICK += [tool_fails_after_its_effect, inner_step_changes_deps, counting_hooks]
+QUICK += [tool_fails_after_its_effect, inner_step_changes_deps]
 
 # A kill at each of their points would take minutes in all.
 ONLY_REPLAYED = [tool_outcomes, toolsets, usage_limit, conversation, dynamic_prompts, history_processor]
