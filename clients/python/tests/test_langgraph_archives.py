@@ -32,11 +32,11 @@ def open_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Op
 
 
 def approve(client: vectord.Client, task_id: str) -> vectord.Task:
-    """Answers the question of a task, and waits until the task has ended or is parked."""
+    """Answers the question of a task, and waits until the task has ended, is parked or asks again."""
 
     def settled() -> vectord.Task | None:
         task = client.tasks.get(task_id)
-        return task if task.parked or task.status in ("completed", "failed") else None
+        return task if task.parked or task.status in ("completed", "failed", "input_required") else None
 
     client.tasks.answer(task_id, "approve")
     return eventually("an end of the task", settled)

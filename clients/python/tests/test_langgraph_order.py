@@ -215,7 +215,12 @@ def test_race_keeps_its_winner(start: Start, kind: str) -> None:
     graph = graphs.StateGraph(Notes).add_node(work).add_edge(graphs.START, "work").compile()
 
     async def call(name: str) -> str:
-        await (graph.ainvoke if kind == "graph" else functional.task(work))({"notes": [name]})
+        if kind == "task":
+            await functional.task(work)({"notes": [name]})
+            return name
+
+        async for _ in graph.astream({"notes": [name]}, stream_mode="values"):
+            await asyncio.sleep(0.3 if winners and name == "quick" else 0)  # the replay reads it slowly
         return name
 
     async def node(_: Notes) -> None:
