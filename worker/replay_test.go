@@ -36,19 +36,27 @@ func (f *fixture) expectParked(id api.TaskID, want string) {
 	}
 }
 
-// submitWithSteps submits a task with steps that an agent without a version has stored.
-func (f *fixture) submitWithSteps(n int, steps ...api.NewStep) api.TaskID {
-	id := f.submit(number(n))
-	testutil.Must(f.T, f.db.Agents().Register(f.Context(), "earlier", api.AgentConfig{Queues: []string{"q"}}))
-	leased, err := f.db.Tasks().Lease(f.Context(), api.LeaseRequest{AgentID: "earlier"})
-	testutil.Must(f.T, err)
-	call := api.TaskCall{Kind: api.CallHeartbeat, ID: id, LeaseID: leased[0].LeaseID, Steps: steps}
-	_, err = f.db.Tasks().CallOne(f.Context(), call)
-	testutil.Must(f.T, err)
-	_, err = f.db.Tasks().CallOne(f.Context(), api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: call.LeaseID, DelayMS: 1})
-	testutil.Must(f.T, err)
-	testutil.Must(f.T, f.db.Agents().Remove(f.Context(), "earlier"))
-	return id
+// submitWithStep submits tasks with the payloads 0, 1 and so on, and with a step that an agent
+// without a version has stored.
+func (f *fixture) submitWithStep(count int, step api.NewStep) (ids []api.TaskID) {
+	ctx := f.Context()
+	testutil.Must(f.T, f.db.Agents().Register(ctx, "earlier", api.AgentConfig{Queues: []string{"q"}, Capacity: count}))
+	var calls []api.TaskCall
+	for n := range count {
+		ids = append(ids, f.submit(number(n)))
+		leased, err := f.db.Tasks().Lease(ctx, api.LeaseRequest{AgentID: "earlier"})
+		testutil.Must(f.T, err)
+		id, lease := leased[0].ID, leased[0].LeaseID
+		calls = append(calls, api.TaskCall{Kind: api.CallHeartbeat, ID: id, LeaseID: lease, Steps: []api.NewStep{step}},
+			api.TaskCall{Kind: api.CallRelease, ID: id, LeaseID: lease, DelayMS: 1})
+	}
+
+	for _, call := range calls {
+		_, err := f.db.Tasks().CallOne(ctx, call)
+		testutil.Must(f.T, err)
+	}
+	testutil.Must(f.T, f.db.Agents().Remove(ctx, "earlier"))
+	return ids
 }
 
 // TestPermitsInAnotherOrder: the replay takes the steps in the opposite order, two at a time. So
@@ -163,10 +171,7 @@ func TestStepsWithoutSignatures(t *testing.T) {
 	f := newFixture(t, worker.Options{})
 	f.w.SetPatience(time.Millisecond, time.Millisecond)
 	charge := api.NewStep{Name: "charge", StepTry: api.StepTry{Input: []byte(`{"to": "ada", "cents": 5}`), Result: []byte(`"old"`)}}
-	var ids []api.TaskID
-	for n := range 4 {
-		ids = append(ids, f.submitWithSteps(n, charge))
-	}
+	ids := f.submitWithStep(4, charge)
 
 	input := map[string]any{"cents": 5, "to": "ada"}
 	f.start(func(ctx context.Context, n int) (any, error) {
@@ -182,7 +187,7 @@ func TestStepsWithoutSignatures(t *testing.T) {
 
 func TestRenamedStepKeepsItsKey(t *testing.T) {
 	f := newFixture(t, worker.Options{})
-	id := f.submitWithSteps(0, api.NewStep{Name: "charge", StepTry: api.StepTry{Running: true}})
+	id := f.submitWithStep(1, api.NewStep{Name: "charge", StepTry: api.StepTry{Running: true}})[0]
 	f.start(func(ctx context.Context, _ int) (any, error) {
 		key := func(ctx context.Context) (string, error) { return worker.IdempotencyKey(ctx), nil }
 		return worker.Step(ctx, "pay", key, worker.StepOptions{RenamedFrom: "charge"})

@@ -12,6 +12,8 @@ const (
 	// The shortest and the longest wait for a process that is not idle.
 	restWaitMin = 50 * time.Microsecond
 	restWaitMax = 100 * time.Millisecond
+	// restCredit is how long a run may wait for rest, before it may do so only half of the time.
+	restCredit = 500 * time.Millisecond
 	// restSpin is how long a watcher polls before it sleeps. A sleep takes at least a millisecond.
 	restSpin = 200 * time.Microsecond
 )
@@ -40,16 +42,30 @@ type restWatcher struct {
 	// patience is how long to wait for an idle process. It shrinks when the process stays busy, and
 	// grows again when it does not.
 	patience time.Duration
-	// credit limits all waits together to half of the time, for a process that is idle now and then.
-	credit time.Duration
 	// blocked is how many goroutines were in system calls at the end of the last wait. Some stay
 	// there for good, like the receiver of signals.
 	blocked  uint64
 	restedAt time.Time
 }
 
+// restBudget keeps a large fan-out fast in a process that is idle only now and then. Its zero value
+// is a full budget. Only the goroutine that is about to call decide uses it.
+type restBudget struct {
+	spent    time.Duration
+	restedAt time.Time
+}
+
 // await returns once the goroutines that can run now have probably come to rest.
-func (r *restWatcher) await() {
+func (b *restBudget) await() {
+	start := time.Now()
+	b.spent -= min(start.Sub(b.restedAt), b.spent)
+	rest.await(restCredit - b.spent)
+	b.restedAt = time.Now()
+	b.spent = min(b.spent+b.restedAt.Sub(start), 2*restCredit)
+}
+
+// await waits until the process is idle, but not much longer than credit.
+func (r *restWatcher) await(credit time.Duration) {
 	start := time.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -58,12 +74,8 @@ func (r *restWatcher) await() {
 		return
 	}
 
-	start = time.Now()
-	r.credit = min(r.credit+min(start.Sub(r.restedAt), restWaitMax), restWaitMax)
-	limit := max(min(r.patience, r.credit), restWaitMin)
-	isIdle := r.poll(start, limit)
-	r.credit = max(r.credit-r.restedAt.Sub(start), -restWaitMax)
-
+	limit := max(min(r.patience, credit), restWaitMin)
+	isIdle := r.poll(time.Now(), limit)
 	if isIdle {
 		r.patience = min(2*r.patience, restWaitMax)
 	} else if limit == r.patience {

@@ -58,6 +58,7 @@ type turns struct {
 	returns  int  // counts the operations that have returned without a turn
 	caughtUp bool // the goroutines were at rest after the last stored step that they have reached
 
+	rest       restBudget
 	progressAt time.Time   // when something has last happened
 	timer      *time.Timer // calls advance at the end of a patience
 }
@@ -310,7 +311,7 @@ func (t *task) advance() {
 	t.deciding = true
 	returns := t.returns
 	go func() {
-		rest.await()
+		t.rest.await()
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.deciding = false

@@ -34,7 +34,7 @@ var programSeed = flag.Uint64("seed", 0, "of the random programs; 0: a new one")
 //
 // A step fails in its first calls, and would succeed later. So one that runs again is noticed.
 func runRandomPrograms(s *scene) {
-	g := startRandom(s)
+	g := startRandom(s, "run", 4)
 	programs, tasks := make([][]any, randomPrograms), make([]api.NewTask, randomPrograms)
 	for i := range programs {
 		programs[i] = []any{"list", g.program(programDepth), g.program(programDepth)}
@@ -56,8 +56,11 @@ func runRandomPrograms(s *scene) {
 // runRandomOrders runs programs whose branches note a shared counter after each outcome. It checks
 // that all runs of a function count alike. The first programs crash. The others have branches that
 // lag in the last run.
+//
+// No library can see when all goroutines or threads of a busy process are at rest. So the worker
+// has one place, and Python's runs the function "in loop" with coroutines.
 func runRandomOrders(s *scene) {
-	g := startRandom(s)
+	g := startRandom(s, "in loop", 1)
 	for _, lags := range []bool{false, true} {
 		tasks := make([]api.NewTask, randomOrders)
 		for i := range tasks {
@@ -98,12 +101,12 @@ func checkTurns(s *scene, id api.TaskID, program []byte) {
 }
 
 // startRandom starts a worker for random programs.
-func startRandom(s *scene) *generator {
+func startRandom(s *scene, function string, places int) *generator {
 	seed := cmp.Or(*programSeed, rand.Uint64())
 	s.t.Logf("-seed %d repeats these programs", seed)
 	s.putQueue(`{"max_attempts": 100}`)
-	s.d = &datadriven.TestData{Pos: "random programs", CmdArgs: []datadriven.CmdArg{
-		{Key: "w"}, {Key: "places", Vals: []string{"4"}}, {Key: "restart", Vals: []string{"true"}}}}
+	s.d = &datadriven.TestData{Pos: "random programs", Input: fmt.Sprintf(`[{"name": %q}]`, function), CmdArgs: []datadriven.CmdArg{
+		{Key: "w"}, {Key: "places", Vals: []string{fmt.Sprint(places)}}, {Key: "restart", Vals: []string{"true"}}}}
 	s.startWorker()
 	return &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
 }

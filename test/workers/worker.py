@@ -1,5 +1,6 @@
 """The worker for Python. It runs the scripts that doc.go describes."""
 
+import asyncio
 import itertools
 import json
 import os
@@ -85,14 +86,21 @@ def share(run: Callable[[Any], Any], branches: int, scripts: list[Any]) -> list[
 def start(run: Callable[[Any], Any], scripts: list[Any]) -> SimpleQueue[Future[Any]]:
     """Starts the scripts, and returns a queue that gets each of them when it ends."""
     ended: SimpleQueue[Future[Any]] = SimpleQueue()
-    threads = ThreadPoolExecutor(len(scripts))
+
+    def finish(script: Any) -> None:
+        future: Future[Any] = Future()
+        try:
+            future.set_result(run(script))
+        except BaseException as error:
+            future.set_exception(error)
+        ended.put(future)
+
     for script in scripts:
-        threads.submit(run, script).add_done_callback(ended.put)
-    threads.shutdown(wait=False)
+        threading.Thread(target=finish, args=[script]).start()
     return ended
 
 
-def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
+def interpreter(task: Any, function: str) -> Callable[[Any], Any]:
     counters = defaultdict(lambda: itertools.count(1))
 
     def run(script: Any) -> Any:
@@ -231,13 +239,62 @@ def interpret(payload: Any, task: vectord.RunningTask, function: str) -> Any:
                 return script
         return None
 
-    return run(payload)
+    return run
+
+
+async def interpret_in_loop(payload: Any, task: vectord.AsyncRunningTask, function: str) -> Any:
+    """Runs the operations of the random orders with coroutines, whose rest the library can see."""
+    blocking = interpreter(task, function)
+
+    async def work(scripts: list[Any]) -> Any:
+        return await asyncio.to_thread(blocking, ["do", *scripts])
+
+    async def hold(semaphore: asyncio.Semaphore, script: Any) -> Any:
+        async with semaphore:
+            return await run(script)
+
+    async def run(script: Any) -> Any:
+        match script:
+            case ["do", *scripts]:
+                return [await run(one) for one in scripts][-1]
+            case ["list", *scripts]:
+                return [await run(one) for one in scripts]
+            case ["parallel", *scripts]:
+                return await asyncio.gather(*map(run, scripts))
+            case ["limit", places, *scripts]:
+                semaphore = asyncio.Semaphore(places)
+                return await asyncio.gather(*(hold(semaphore, one) for one in scripts))
+            case ["rescue", one, otherwise]:
+                try:
+                    return await run(one)
+                except Exception:
+                    return await run(otherwise)
+            case ["if", gate, opened, closed]:
+                return await run(opened if (folder / gate).exists() else closed)
+            case ["pause", ms]:
+                return await asyncio.sleep(ms / 1000)
+            case ["step", name, options, *scripts]:
+                policy = vectord.StepPolicy(retries=options["retries"], backoff=seconds(options, "backoff_ms"))
+                return await task.step(name, work, scripts, policy=policy)
+            case ["sleep", name, ms]:
+                return await task.sleep(name, ms / 1000)
+            case ["ask", question, options]:
+                return await task.ask(question, name=options["name"], timeout=seconds(options, "timeout_ms"))
+            case ["call", name, one]:
+                return await task.call(name, function, one)
+        return blocking(script)
+
+    return await run(payload)
 
 
 def register(name: str, **texts: Any) -> None:
-    @worker.task(type=name, **texts)
-    def function(payload: Any, task: vectord.RunningTask) -> Any:
-        return interpret(payload, task, name)
+    def in_threads(payload: Any, task: vectord.RunningTask) -> Any:
+        return interpreter(task, name)(payload)
+
+    async def in_loop(payload: Any, task: vectord.AsyncRunningTask) -> Any:
+        return await interpret_in_loop(payload, task, name)
+
+    worker.task(type=name, **texts)(in_loop if name == "in loop" else in_threads)
 
 
 worker = vectord.Worker(
