@@ -33,6 +33,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/guard"
+	"github.com/vectord/vectord/internal/replaying"
 	"github.com/vectord/vectord/memory"
 	"github.com/vectord/vectord/node"
 	"github.com/vectord/vectord/storage"
@@ -100,6 +101,9 @@ func Open(dir string, o *Options) (*DB, error) {
 }
 
 func open(dir string, o Options) (*DB, error) {
+	if replaying.Active() {
+		return nil, errors.New("vectord replay has started this program, and cannot keep an embedded database from having effects")
+	}
 	c, err := o.config(dir)
 	if err != nil {
 		return nil, err

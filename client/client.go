@@ -39,6 +39,7 @@ import (
 
 	"github.com/vectord/vectord/api"
 	"github.com/vectord/vectord/internal/redirect"
+	"github.com/vectord/vectord/internal/replaying"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/rest"
 	"github.com/vectord/vectord/internal/service"
@@ -98,8 +99,11 @@ var _ api.Database = (*Client)(nil)
 const sessionHeader = wire.SessionHeader
 
 // New returns a client for the server at baseURL, such as "http://127.0.0.1:6333". It does not
-// connect yet.
+// connect yet. In a program that vectord replay has started, the client calls that command instead.
 func New(baseURL string, o Options) (*Client, error) {
+	if replaying.Active() {
+		baseURL, o.Servers, o.HTTPClient = replaying.Redirect(baseURL), nil, nil
+	}
 	if o.Attempts < 0 {
 		return nil, fmt.Errorf("client attempts: %d invalid, must not be negative", o.Attempts)
 	}

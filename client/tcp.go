@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/replaying"
 	"github.com/vectord/vectord/internal/service"
 	"github.com/vectord/vectord/internal/wire"
 )
@@ -130,6 +131,9 @@ var ErrClosed = errors.New("the client is closed")
 // DialTCP connects to the server at an address such as "127.0.0.1:6335", or to another server of
 // its cluster, and returns a client.
 func DialTCP(ctx context.Context, address string, o TCPOptions) (*TCP, error) {
+	if replaying.Active() {
+		return nil, errors.New("TCP client: vectord replay has started this program, and can keep only HTTP from having effects")
+	}
 	if min(o.BatchSize, o.MaxPending, o.Attempts) < 0 || o.BatchWait < 0 || o.BatchSize > api.MaxTaskBatch {
 		return nil, fmt.Errorf("TCP client: options must not be negative, and batches have at most %d messages",
 			api.MaxTaskBatch)

@@ -54,6 +54,7 @@ func (op *operation) begin(ctx context.Context, c *claim) (*api.Step, error) {
 	}
 
 	past := t.steps[c.name]
+	t.traceClaim(c, past)
 	if past != nil {
 		if err := t.reachStored(past, c); err != nil {
 			return nil, err

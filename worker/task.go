@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/replaying"
 	"github.com/vectord/vectord/internal/reqctx"
 	"github.com/vectord/vectord/internal/service"
 )
@@ -40,6 +41,7 @@ type task struct {
 	mu sync.Mutex // guards the fields below
 	journal
 	effects api.Effects
+	trace   replaying.Trace // only for vectord replay
 }
 
 func newTask(life context.Context, w *Worker, info api.Task) *task {
@@ -62,6 +64,7 @@ func (t *task) do() {
 		defer time.AfterFunc(timeout, func() { t.interrupt(errTimeout) }).Stop()
 	}
 	call := t.await()
+	t.sendTrace()
 	err := t.report(call)
 	if err != nil && !leaseLost(err) && t.lease.Err() == nil && !closed(err) {
 		err = t.report(callFor(refusal(err)))

@@ -30,20 +30,25 @@ type serverFlags struct {
 // Client returns a client for the server. The parameter has the same meaning as
 // client.Options.Attempts.
 func (s *serverFlags) Client(attempts int) (*client.Client, error) {
-	key, err := readSecret("api-key", s.APIKey, s.APIKeyFile)
-	if err != nil {
-		return nil, err
-	}
-	if path, ok := localPath(s.URL); ok && path != "" { // a typo must not start a server
-		if _, err := os.Stat(path); err != nil {
-			return nil, fmt.Errorf("--url: %w", err)
-		}
-	}
-	url, httpClient, err := reach(s.URL)
+	url, key, httpClient, err := s.resolve()
 	if err != nil {
 		return nil, err
 	}
 	return client.New(url, client.Options{APIKey: key, Attempts: attempts, HTTPClient: httpClient})
+}
+
+// resolve returns the server's base URL, its key, and the client that reach returns.
+func (s *serverFlags) resolve() (url, key string, _ *http.Client, err error) {
+	if key, err = readSecret("api-key", s.APIKey, s.APIKeyFile); err != nil {
+		return "", "", nil, err
+	}
+	if path, ok := localPath(s.URL); ok && path != "" { // a typo must not start a server
+		if _, err := os.Stat(path); err != nil {
+			return "", "", nil, fmt.Errorf("--url: %w", err)
+		}
+	}
+	url, httpClient, err := reach(s.URL)
+	return url, key, httpClient, err
 }
 
 // localURL is the --url of the user's own data directory. local:DIR names another directory.

@@ -36,6 +36,13 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	if config := os.Getenv(replayVariable); config != "" {
+		if err := runReplayProgram(config); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	var err error
 	if buildDir, err = os.MkdirTemp("", "vectord-workers-"); err != nil {
 		fmt.Fprintln(os.Stderr, err)

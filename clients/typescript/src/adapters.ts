@@ -12,6 +12,8 @@ export interface Adapted {
     note: string;
     /** Says why the step cannot begin yet. */
     doubt?: ((turns: Turns) => Doubt | undefined) | undefined;
+    /** The code declares the step's run as new. */
+    isNew?: boolean | undefined;
     /** Also records the inner steps. */
     recorder?: Recorder | undefined;
     /** The step only watches, so a redrive still retries the errors that came before it. */

@@ -83,7 +83,7 @@ export async function nameRun(task: InnerTask, request: Naming, given: Settings,
             "compute prompts and contexts in a step. If that is the same run, give it the {name} before the slash, and otherwise {isNew: true}");
     };
     const isKnown = found || isOld(run) || request.isNew;
-    return Object.assign(own, {isOld: isOld(run), note: JSON.stringify(note), doubt: isKnown ? undefined : doubt});
+    return Object.assign(own, {isOld: isOld(run), note: JSON.stringify(note), doubt: isKnown ? undefined : doubt, isNew: request.isNew});
 }
 
 function riskOfSwap(own: Begun, {name, agent}: Naming, clients: unknown[], begun: readonly Begun[]): string | undefined {

@@ -12,7 +12,7 @@ export type Task = Pick<RunningTask, 'id' | 'step' | 'ask' | 'stream' | 'log' | 
 export type InnerTask = Task & Pick<Attempt, 'version' | 'level' | 'reject' | 'storedSteps' | 'unreachedSteps' | 'fullName'>;
 
 /** @internal Which run some steps belong to. */
-export interface Identity extends Pick<Adapted, 'note' | 'doubt'> {
+export interface Identity extends Pick<Adapted, 'note' | 'doubt' | 'isNew'> {
     /** Begins the names of the steps. */
     run: string;
     /** The name that readers of the stream see. */
@@ -60,8 +60,8 @@ export class RunSteps {
 
     /** Runs a step. It rejects only with `StepFailed`. */
     run<Result>(name: string, run: (context: StepContext) => Promise<Result>, options?: StepOptions, {keepsChanges = false, isObserver = false} = {}): Promise<Result> {
-        const {note, doubt} = this.identity;
-        const marked = {...options, [adapted]: {note, doubt, isObserver, recorder: keepsChanges ? this.contexts : undefined} satisfies Adapted};
+        const {note, doubt, isNew} = this.identity;
+        const marked = {...options, [adapted]: {note, doubt, isNew, isObserver, recorder: keepsChanges ? this.contexts : undefined} satisfies Adapted};
         return this.guard(() => this.task.step(this.fullName(name), run, marked) as Promise<Result>);
     }
 

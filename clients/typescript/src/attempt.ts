@@ -11,6 +11,7 @@ import type {Level} from './level.js';
 import {encode, logBytesMax, memoryResultBytesMax, progressBytesMax, resultBytesMax, shorten} from './limits.js';
 import {type Dedup, memoryBody, type MemoryOptions} from './memories.js';
 import {cancelled, errorBody, Fail, failed, NotForMe, type Outcome, outcome, outcomeOf, released, Retry, Suspended} from './outcomes.js';
+import {standIn, tracePath} from './replaying.js';
 import {type AskOptions, type Child, type ChildOptions, type DelegateOptions, type LogLevel, logLevels, type ReceiveOptions, type StepOptions, type WaitFor} from './running.js';
 import type {Parent} from './schema.js';
 import {Steps, type StepsOwner} from './steps.js';
@@ -121,8 +122,17 @@ export class Attempt implements StepsOwner {
         }
         this.over = true;
         if (this.ownOutbox) await this.ownOutbox.flush({withProgress: this.verdict!.call !== 'complete'});
+        if (this.known && standIn()) await this.sendTrace();
         if (this.known && this.verdict!.call !== 'complete' && !this.active) this.host.cache.keep(this.id, this.known);
         return this.verdict === released && this.hasNothingToUndo && !this.ownSteps?.triedUndo ? cancelled : this.verdict!;
+    }
+
+    /** Tells the command `vectord replay` what the function has done with the stored steps. */
+    private async sendTrace(): Promise<void> {
+        const content = stringify({lease_id: this.leaseId, ...this.steps.trace});
+        await this.host.transport.exchange('POST', tracePath, {content}).catch((error: unknown) => {
+            this.host.warn(`vectord replay has not learned which steps ${this.title} has reached:`, error);
+        });
     }
 
     private async execute(): Promise<void> {

@@ -1,4 +1,5 @@
 import {Clock} from './clock.js';
+import {standIn} from './replaying.js';
 
 const logLinesKept = 50;
 const stopMs = 15_000; // the server needs at most 10 s
@@ -54,6 +55,7 @@ export async function local({path, port = 0, options = [], manualClock = false}:
     const {spawn} = process.getBuiltinModule('node:child_process');
     const {mkdtempSync, rmSync} = process.getBuiltinModule('node:fs');
     const {tmpdir} = process.getBuiltinModule('node:os');
+    if (path !== undefined && standIn()) throw new Error('vectord replay has started this program, and cannot keep this server from its work');
     const folder = path ?? mkdtempSync(`${tmpdir()}/vectord-`);
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('VECTORD_')));
     const address = ['--data-dir', folder, '--http', `127.0.0.1:${port}`, '--grpc', '', '--tcp', ''];

@@ -10,7 +10,7 @@ import {encode, isName, resultBytesMax, stepNameBytesMax} from './limits.js';
 import {asking, type ChildOpening, delegating, type Opening, openingOf, receiving, sleeping, spawning} from './openings.js';
 import {checked, refuseUnknown} from './options.js';
 import {ChildFailed, Fail, isStored, type Outcome, outcome, StepFailed} from './outcomes.js';
-import type {AskOptions, Child, DelegateOptions, ReceiveOptions, ReplayOptions, StepOptions, WaitFor} from './running.js';
+import type {AskOptions, Child, DelegateOptions, ReceiveOptions, StepOptions, WaitFor} from './running.js';
 import {checkReplayOptions, replayOptions, Signature, without} from './signatures.js';
 import type {NewTask} from './tasks.js';
 import {messageOf} from './thrown.js';
@@ -80,6 +80,7 @@ export class Steps {
     private readonly top: Level;
     private readonly used = new Set<string>(); // names in this run, of all levels
     private readonly begun = new Map<string, Promise<unknown>>(); // inner steps of this run, see `once`
+    private readonly declaredNew: string[] = []; // the steps of this run with the option `isNew`
     private readonly spawned = new Set<string>();
     private readonly seen = new Set<string>(); // failed steps whose errors the function has got, unless handled
     private readonly askedAnew = new Set<string | undefined>(); // `Level.step` of new questions without a name
@@ -106,6 +107,11 @@ export class Steps {
     /** The function is where a last run, after a cancellation, would stop too. */
     get underway(): boolean {
         return this.busy > 0 || this.waitFor.size > 0 || this.replaying;
+    }
+
+    /** What this run has done with the stored steps, for the command `vectord replay`. */
+    get trace(): Record<string, string[]> {
+        return {reached: [...this.used], declared_new: this.declaredNew, other_input: this.top.turns.displaced.map(({name}) => name)};
     }
 
     has(ownName: string): boolean {
@@ -190,8 +196,9 @@ export class Steps {
     }
 
     /** Returns the stored name of a function step or a child. */
-    private nameOf(level: Level, ownName: string, {renamedFrom}: ReplayOptions): string {
+    private nameOf(level: Level, ownName: string, {renamedFrom, isNew, [adapted]: ofAdapter}: Options): string {
         const name = level.fullName(ownName);
+        if (isNew || ofAdapter?.isNew) this.declaredNew.push(name);
         const earlier = renamedFrom && level.fullName(renamedFrom);
         return earlier && !this.known.byName.has(name) && this.known.byName.has(earlier) ? earlier : name;
     }

@@ -1,6 +1,8 @@
 import {type Duration, sleep, soon, toMilliseconds} from './duration.js';
+import {environment} from './environment.js';
 import {type Effect, invalid, QueueFull, refusal, setEffect, Unavailable, VectordError} from './errors.js';
 import {fromServer, parse, stringify, toServer} from './json.js';
+import {standIn, teamOf} from './replaying.js';
 import {Patience, Timeouts} from './silence.js';
 
 const defaultUrl = 'http://localhost:6333';
@@ -99,13 +101,15 @@ export class Transport {
         for (const server of this.servers) {
             if (!/^https?:\/\/./.test(server)) throw invalid(`${JSON.stringify(server)} is no URL of a server, expected one like ${defaultUrl}`);
         }
+        const replay = standIn();
+        if (replay) this.servers = [replay + teamOf(this.url)];
         // The server is usually near, so compression would cost time. Browsers decide this
         // themselves.
         this.headers = {'Accept-Encoding': 'identity'};
         const key = options.apiKey ?? environment('VECTORD_API_KEY');
         if (key) this.headers['api-key'] = key;
         this.retryForMs = toMilliseconds(options.retryFor ?? retryForDefaultMs);
-        const {fetch = globalThis.fetch} = options;
+        const fetch = (!replay && options.fetch) || globalThis.fetch; // another one may have its own way to the server
         this.fetch = (input, init) => fetch(input, init); // browsers refuse to call it as a method
     }
 
@@ -309,15 +313,6 @@ export function pathOf(...parts: string[]): string {
 export function newKey(): string {
     const bytes = crypto.getRandomValues(new Uint8Array(16)); // randomUUID needs HTTPS in browsers
     return Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('');
-}
-
-/** Reads an environment variable. Browsers have none, and Deno may not permit it. */
-function environment(name: string): string | undefined {
-    try {
-        return globalThis.process?.env?.[name] || undefined;
-    } catch {
-        return undefined;
-    }
 }
 
 /** Reports whether there was no connection, so that the server has seen nothing of the request. */

@@ -12,7 +12,7 @@ from urllib.parse import quote
 import httpx
 import msgspec
 
-from . import errors
+from . import _replaying, errors
 
 DEFAULT_URL = "http://localhost:6333"
 RETRY_SECONDS = 30.0
@@ -57,7 +57,7 @@ def servers(url: str | Sequence[str] | None) -> list[str]:
     for one in urls:
         if not one.startswith(("http://", "https://")):
             raise ValueError(f"{one!r} is no URL of a server, expected one like {DEFAULT_URL}")
-    return urls
+    return [_replaying.redirect(one) for one in urls[:1]] if _replaying.is_active() else urls
 
 
 def headers(api_key: str | None) -> dict[str, str]:

@@ -17,7 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from . import _forks
+from . import _forks, _replaying
 from .clock import Clock
 
 STOP_SECONDS = 15.0  # the server needs at most 10
@@ -45,6 +45,8 @@ class Server:
     """A server that belongs to this process. `url` is its address."""
 
     def __init__(self, path: str | os.PathLike[str] | None, port: int, options: Sequence[str]) -> None:
+        if path is not None and _replaying.is_active():
+            raise RuntimeError("vectord replay has started this program, and cannot keep this server from its work")
         self._temporary = tempfile.mkdtemp(prefix="vectord-") if path is None else None
         arguments = [
             "--data-dir",

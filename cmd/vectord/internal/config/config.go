@@ -17,6 +17,7 @@ import (
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 
+	"github.com/vectord/vectord/internal/replaying"
 	"github.com/vectord/vectord/internal/suggest"
 )
 
@@ -62,7 +63,7 @@ func Load(path string, environ, names []string) (Settings, error) {
 			continue
 		}
 		name, ok := byVariable[variable]
-		if !ok && (serviceLink(variable, value) || variable == binaryVariable) {
+		if !ok && (serviceLink(variable, value) || slices.Contains(libraryVariables, variable)) {
 			continue
 		}
 		if !ok {
@@ -75,8 +76,8 @@ func Load(path string, environ, names []string) (Settings, error) {
 	return settings, nil
 }
 
-// binaryVariable tells the client libraries which program to start. It is no setting.
-const binaryVariable = "VECTORD_BINARY"
+// libraryVariables are for the client libraries and their workers. They are no settings.
+var libraryVariables = []string{"VECTORD_BINARY", "VECTORD_VERSION", replaying.Variable}
 
 // serviceLinkName matches the variables that Kubernetes sets in every pod if there is a service
 // named vectord.

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import httpx
 
-from .. import _json, _requests, _silence, errors
+from .. import _json, _replaying, _requests, _silence, errors
 from .._alive import LIFE_SIGN_SECONDS, while_alive
 from .._effects import Call
 from .._forks import PerProcess, without_connections
@@ -32,7 +32,7 @@ class Transport:
         self.retry_seconds = retry_seconds
         self._patience = _silence.Patience()
         self.session = _requests.Session()
-        if http is not None:
+        if http is not None and not _replaying.is_active():  # it may have its own way to the server
             self._http = self._asking = PerProcess(lambda: without_connections(http), http)
             return
         limits = httpx.Limits(max_connections=256, keepalive_expiry=20)

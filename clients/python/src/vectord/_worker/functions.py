@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from .. import _scope, errors
+from .. import _replaying, _scope, errors
 from .._values import decoder
 from . import outcomes
 from .async_task import AsyncRunningTask
@@ -219,6 +219,8 @@ class Call:
             described = outcomes.describe(e if error is None else error)
             outcome = failed(self.leased, described.code, described.message)
         self._journal.has_completed = outcome.call == "complete"
+        if _replaying.is_active() and self._journal.known is not None:
+            self._journal.send_trace()
         self._journal.close()
         if self._journal.known is not None and not self._journal.has_completed:
             self._functions.sender.cache.keep(self.leased.task_id, self._journal.known)

@@ -15,8 +15,9 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 
-from ... import _requests, _scope, models
-from .. import callers
+from ... import _replaying, _requests, _scope, errors, models
+from .. import callers, signatures
+from ..logs import logger
 from ..sender import Signal
 from .steps import is_stopping
 from .waiting import Waiting
@@ -74,6 +75,21 @@ class Journal(Waiting):
         for step in steps:
             if step.interrupt is not None:
                 step.interrupt()
+
+    def send_trace(self) -> None:
+        """Tells the command `vectord replay` what the function has done with the stored steps."""
+        with self._lock:
+            unreached = {step.name for step in self.unreached() if step.signature != signatures.SKIPPABLE}
+            trace = {
+                "lease_id": self.leased.lease_id,
+                "reached": [name for name in self._stored if name not in unreached],
+                "declared_new": sorted(self._declared_new),
+                "other_input": sorted(self._mismatched),
+            }
+        try:
+            self._sender.transport.call("POST", _replaying.TRACE_PATH, bool, trace)
+        except errors.VectordError as e:
+            logger.warning("vectord replay has not learned which steps task %s has reached: %s", self.leased.task_id, e)
 
     def close(self) -> None:
         """Makes sure that this run stores nothing more, and waits for nothing more."""

@@ -41,6 +41,9 @@ class Doubts(RunState):
 
     def compare(self, name: str, signature: Signature | None) -> None:
         """Parks the task if the same code gives a step that was paid for another input."""
+        if signature is not None and signature.is_new:
+            self._declared_new.add(name)
+
         stored = self._stored.get(name) if isinstance(name, str) else None  # pyright: ignore[reportUnnecessaryIsInstance]
         if signature is None or stored is None or not self._is_paid(stored):
             return

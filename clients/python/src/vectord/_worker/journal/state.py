@@ -110,6 +110,7 @@ class RunState(_scope.Run):
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._turns: Turns | None = None  # of the task's function
         self._mismatched: set[str] = set()  # stored steps that this run has reached with other inputs
+        self._declared_new: set[str] = set()  # steps of this run with the option `new`
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
         self._running: dict[str, Step] = {}
         self._idle: dict[Signal, Step | None] = {}  # each wakes when no step runs within its step

@@ -1,0 +1,107 @@
+package replay
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/vectord/vectord/api"
+	"github.com/vectord/vectord/internal/replaying"
+)
+
+// TestVerdicts has the runs that real workers cannot be made to have; see also test/workers.
+//
+// A stored step is "NAME KIND STATUS [OUTER]", and a step that begins is "NAME KIND [AFTER]".
+func TestVerdicts(t *testing.T) {
+	f := func(status api.TaskStatus, stored, reached, begun, failure string, want Verdict) {
+		t.Helper()
+		run := &trial{listed: listed{status: status}, trace: &replaying.Trace{Reached: strings.Fields(reached)}}
+		for i, fields := range entries(stored, 4) {
+			run.steps = append(run.steps, api.Step{Number: i + 1, Name: fields[0], Kind: api.StepKind(fields[1]),
+				Status: api.StepStatus(fields[2]), Within: fields[3]})
+		}
+		for _, fields := range entries(begun, 3) {
+			n := api.NewStep{Name: fields[0]}
+			n.After = fields[2]
+			switch api.StepKind(fields[1]) {
+			case api.StepSleep:
+				n.SleepMS = 1
+			case api.StepTask:
+				n.Task = &api.NewTask{}
+			}
+			run.begun, run.end.WaitFor = append(run.begun, n), append(run.end.WaitFor, n.Name)
+		}
+		run.end.Error.Code = failure
+
+		if got := judge(run); got.Verdict != want {
+			t.Errorf("got %s (%s), want %s", got.Verdict, got.Reason, want)
+		}
+	}
+	const queued, running, asks = api.TaskQueued, api.TaskRunning, api.TaskInputRequired
+
+	// The server has not heard of c yet, or c is b under a new name.
+	f(running, "a function completed, b function completed", "a b", "c function", "", GoesOn)
+	f(running, "a function completed, b function completed", "a", "c function", "", Repeats)
+	f(running, "a task waiting", "a", "b task", "", GoesOn)
+	f(running, "a task waiting", "", "b task", "", Repeats)
+	f(queued, "a function failed", "", "b function", "", Repeats)
+
+	// The code has gone on without a, or a has paid nothing.
+	f(queued, "a function completed, b function completed", "b", "c function b", "", GoesOn)
+	f(running, "a function running", "", "b function", "", Partial)
+	f(asks, "a question waiting", "", "b function", "", Partial)
+	f(queued, "a sleep cancelled", "", "b sleep", "", GoesOn)
+
+	// A step that has not ended comes first now.
+	f(running, "a function completed, b function running", "b", "b function", "", Partial)
+
+	f(asks, "a function running, a/x function running a, a/x/y function completed a/x", "a", "a function", "", Partial)
+	f(asks, "a function running, a/x function running a, a/x/y function completed a/x", "", "b function", "", Repeats)
+
+	f(queued, "a sleep completed, b function completed", "", "c sleep", "", Repeats)
+	f(queued, "a function completed, b sleep waiting", "", "c sleep", "", Partial)
+
+	f(queued, "a function completed, b question completed", "a", "", "KeyError", Fails)
+	f(queued, "a function completed, b question completed", "a b", "", "Denied", FailsLater)
+	f(queued, "a function completed, b question completed", "b", "", "Denied", FailsLater)
+	f(asks, "a function completed, b question waiting", "a b", "", "KeyError", Fails)
+	f(queued, "a function completed", "a", "", api.ErrorTimeout, Unchecked)
+}
+
+// entries splits a list at its commas, and each entry into the given number of fields.
+func entries(list string, fields int) (all [][]string) {
+	for entry := range strings.SplitSeq(list, ",") {
+		if words := strings.Fields(entry); len(words) > 0 {
+			all = append(all, slices.Concat(words, make([]string, fields-len(words))))
+		}
+	}
+	return all
+}
+
+func TestPeerInFanOutRepeatsNothing(t *testing.T) {
+	f := func(signature string, later []api.Step, want Verdict) {
+		t.Helper()
+		steps := []api.Step{{Number: 1, Name: "a"}, {Number: 2, Name: "b"}}
+		steps[0].Signature, steps[1].Signature, steps[1].Beside = "pay.1", "pay.2", "a"
+		for i := range steps {
+			steps[i].Kind, steps[i].Status = api.StepFunction, api.StepCompleted
+		}
+		n := api.NewStep{Name: "c"}
+		n.Signature = signature
+
+		run := &trial{steps: append(steps, later...), begun: []api.NewStep{n}, trace: &replaying.Trace{Reached: []string{"a"}},
+			end: api.TaskCall{WaitFor: []string{"c"}}}
+		if got := judge(run); got.Verdict != want {
+			t.Errorf("got %s (%s), want %s", got.Verdict, got.Reason, want)
+		}
+	}
+	f("pay.3", nil, Partial)
+	f("ship.3", nil, Repeats)
+	f("pay.3", []api.Step{{Number: 3, Name: "approval", Kind: api.StepQuestion}}, Repeats)
+}
+
+func TestRunWithoutTraceIsUnchecked(t *testing.T) {
+	if got := judge(&trial{end: api.TaskCall{Kind: api.CallComplete}}); got.Verdict != Unchecked {
+		t.Errorf("got %s, want %s", got.Verdict, Unchecked)
+	}
+}
