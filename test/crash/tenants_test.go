@@ -284,6 +284,7 @@ var tablesOfTasks = map[string]string{
 	"TableValue":    "the value of a state",
 	"TableExample":  "the text of a reassigned task",
 	"TableOutbox":   "memories of a completion in a team",
+	"TableLetter":   "the key of a state to which a dead letter refers",
 	"TableKey":      "it has only hashes",
 	"TableTerm":     "it has only hashes",
 	"TableEnded":    "it has only ids",
@@ -354,7 +355,8 @@ func (p *pairs) plantInTasks(team string) {
 	send("PUT", `/queues/planted {"routing": {"fallback": "any"}, "cancel_grace_seconds": 0}`, nil)
 	send("PUT", `/agents/planter {"queues": ["planted"], "capacity": 9, "texts": ["repairs"], "lease_ttl_seconds": 3600}`, nil)
 
-	submit(`"payload": "kettle", "metadata": {"kettle": 1}, "idempotency_key": "kettle", "type": "kettle"`)
+	submit(`"payload": "kettle", "metadata": {"kettle": 1}, "idempotency_key": "kettle", "type": "kettle", ` +
+		`"state_refs": ["kettle-of-a-task"]`)
 	id, call := lease()
 	call("heartbeat", `"progress": "kettle", "output": [{"chunk": "kettle"}, {"log": "kettle"}], `+
 		`"steps": [{"name": "kettle", "input": "kettle", "result": "kettle"}, {"name": "asks", "question": "kettle"}]`)
