@@ -21,6 +21,9 @@ const stepOptions: (keyof StepOptions)[] = ['retries', 'backoff', 'maxBackoff', 
 const askOptions: (keyof AskOptions)[] = ['name', 'choices', 'details', 'audience', 'timeout'];
 const receiveOptions: (keyof ReceiveOptions)[] = ['topic', 'timeout'];
 
+/** The name of the step that tells later runs to hold no outcome. Python has the same. */
+const holdsGivenUp = 'waiting for slow branches (given up)';
+
 /** An operation returns this if it must wait. */
 const mustWait = Symbol('mustWait');
 
@@ -96,7 +99,8 @@ export class Steps {
         private readonly known = new KnownSteps(),
     ) {
         this.top = this.newLevel(undefined);
-        this.replays = [...known.byName.values()].filter((step) => hasEnded(step) && known.isReached(step)).length;
+        if (known.byName.has(holdsGivenUp)) this.used.add(holdsGivenUp);
+        this.replays = this.unreached().filter(hasEnded).length;
     }
 
     /** An earlier run has been where the function is now. */
@@ -192,7 +196,9 @@ export class Steps {
     }
 
     private newLevel(outer: string | undefined, recorder?: Recorder): Level {
-        return new Level(new Turns(this.attempt, this.known.within(outer)), outer, recorder);
+        const mayHold = !this.known.byName.has(holdsGivenUp);
+        const stored = mayHold ? this.known.within(outer) : this.known.within(outer).filter(({name}) => name !== holdsGivenUp);
+        return new Level(new Turns(this.attempt, stored, mayHold), outer, recorder);
     }
 
     /** Returns the stored name of a function step or a child. */
@@ -212,8 +218,19 @@ export class Steps {
     /** Resolves when a step or a child may begin. */
     private async start({level}: Call, findDoubt: () => Doubt | undefined): Promise<void> {
         const doubt = await level.turns.start(this.attempt.undoing ? () => undefined : findDoubt); // a parked last run would undo nothing
+        if (doubt && level.turns.mayHaveTimedOut) await this.replayWithoutHolds();
         if (doubt) this.attempt.park(doubt.message, doubt.step);
         if (this.attempt.isDecided) await this.attempt.refuse();
+    }
+
+    /**
+     * A replay skips the time of stored steps, but not that of a slow branch. So a timer can win a
+     * race against a step that waits for that branch. The function runs again, and holds nothing.
+     */
+    private async replayWithoutHolds(): Promise<never> {
+        await this.attempt.store(holdsGivenUp, JSON.stringify({name: holdsGivenUp, sleep_ms: 1}), false);
+        this.attempt.suspend(outcome('release', {wait_for: [holdsGivenUp]}));
+        return this.attempt.refuse();
     }
 
     /** Begins a step, unless an earlier try of its outer step has done so in this run. */

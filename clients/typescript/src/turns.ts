@@ -64,6 +64,8 @@ export class Turns {
     readonly reachedSignatures = new Set<string>();
     /** The stored steps of another version that it has reached with another input. */
     readonly displaced: StoredStep[] = [];
+    /** The function has reached a new step while an outcome was held. */
+    mayHaveTimedOut = false;
 
     private readonly groups: Map<string, Member[]>; // the members that began first come last
     private readonly open = new Set<Operation>();
@@ -78,6 +80,7 @@ export class Turns {
     private storedOutcomes = 0; // in `outcomes`
     private preparing = 0; // see `prepare`
     private hasRested = true; // since the function has reached a stored step or got its outcome
+    private isHeld = false; // a stored outcome of the same code waits for a missing step
     private isSorted = true;
     private isDriving = false;
     private idleTicks = 0;
@@ -87,6 +90,8 @@ export class Turns {
         private readonly attempt: TurnsOwner,
         /** The steps of this level from earlier runs. */
         readonly stored: readonly StoredStep[],
+        /** Outcomes may wait for steps that no branch has reached. */
+        private readonly mayHold: boolean,
     ) {
         this.unreached = new Set(stored);
         this.nextRank = stored.reduce((next, {rank = -1}) => Math.max(next, rank + 1), 0);
@@ -189,6 +194,9 @@ export class Turns {
      * step is in no doubt. Resolves with the doubt if that does not go away.
      */
     start(doubt: () => Doubt | undefined): Promise<Doubt | undefined> {
+        // A timer may have fired only because its outcome is held. Then this step is its fallback.
+        this.mayHaveTimedOut ||= this.isHeld;
+        if (this.isHeld) this.peers ??= new Set();
         return this.hold(doubt);
     }
 
@@ -273,10 +281,12 @@ export class Turns {
 
         const next = this.outcomes.at(-1);
         const isStalled = this.idleTicks >= stallTicks;
-        if (next && isStalled) this.dissolveGroups(next);
+        if (next && (isStalled || (!this.mayHold && this.isBlocked(next)))) this.dissolveGroups(next);
         if (this.storedOutcomes === 0 && this.releaseStarts(isStalled && !next)) return true;
         if (!next) return false;
-        if (this.isBlocked(next)) return this.releaseStop(); // an earlier last run has stored what followed it
+        const isBlocked = this.isBlocked(next);
+        this.isHeld = isBlocked && next.ended !== undefined && this.isOwn(next.ended.step);
+        if (isBlocked) return this.releaseStop(); // an earlier last run has stored what followed it
 
         this.outcomes.pop();
         if (next.isStored) this.storedOutcomes--;

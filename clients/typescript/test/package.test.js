@@ -11,7 +11,7 @@ import './server.js'; // says where the server's program is
 const run = promisify(execFile);
 const client = join(import.meta.dirname, '..');
 const modules = join(client, '../../test/clients/node_modules');
-const bytesMax = 470_000;
+const bytesMax = 480_000;
 
 const first = `
 import {Client, Worker, local} from 'vectord';

@@ -52,6 +52,27 @@ for (const [shape, run] of Object.entries(shapes)) {
     });
 }
 
+test('long: a timer that fires while an outcome is held starts no fallback', async (t) => {
+    const paid = [];
+    const id = await start(t, async (task) => {
+        const {promise: hasTimedOut, resolve: timeOut} = Promise.withResolvers();
+        const timer = () => (task.attempt === 2 ? delay(100, 'late') : new Promise(() => {}));
+        const stock = async () => task.step('stock', () => 1, {input: task.attempt === 2 ? await hasTimedOut : undefined});
+        async function pay() {
+            if ((await Promise.race([task.step('card', () => paid.push('card')), timer()])) !== 'late') return;
+            const invoice = task.step('invoice', () => paid.push('invoice'));
+            void delay(100).then(() => timeOut());
+            await invoice;
+        }
+
+        await Promise.all([pay(), stock()]);
+        await task.sleep('replay', 1);
+    });
+
+    await client.tasks.result(id);
+    assert.deepEqual(paid, ['card']);
+});
+
 test('a new step does not begin before the stored error that ends its function', async (t) => {
     let paid = 0;
     const id = await start(t, async (task) => {
