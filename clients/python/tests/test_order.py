@@ -4,6 +4,7 @@ same for threads."""
 import asyncio
 import collections
 import itertools
+import math
 import random
 import uuid
 from collections.abc import Awaitable, Callable
@@ -220,3 +221,56 @@ def test_steps_of_the_first_release(
     with worker_of(queue, main):
         eventually("an end", lambda: (task := client.tasks.get(id)).parked or task.status == "completed")
     assert (None if client.tasks.get(id).parked else calls) == paid
+
+
+def test_timeout_during_a_hold_starts_no_fallback(client: vectord.Client, queue: str) -> None:
+    paid: list[str] = []
+
+    async def main(task: AsyncRunningTask) -> None:
+        has_timed_out = asyncio.Event()
+
+        async def payment() -> None:
+            try:
+                async with asyncio.timeout(0.1 if task.attempt == 2 else None):
+                    await task.step("card", paid.append, "card")
+            except TimeoutError:
+                has_timed_out.set()
+                await task.step("invoice", paid.append, "invoice")
+
+        async def stock() -> None:
+            if task.attempt == 2:
+                await has_timed_out.wait()
+            await task.step("stock", lambda: None)
+
+        await asyncio.gather(payment(), stock())
+        await task.sleep("replay", 0)
+
+    with worker_of(queue, main):
+        assert end_of(client, client.tasks.submit(queue)).status == "completed"
+    assert paid == ["card"]
+
+
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("renamed_from", [None, "charge"])
+def test_step_that_moves_into_another(client: vectord.Client, queue: str, renamed_from: str | None) -> None:
+    paid: list[int] = []
+
+    def old(task: vectord.RunningTask) -> None:
+        task.step("charge", math.factorial, 7)
+        task.receive("deployed")
+
+    def new(task: vectord.RunningTask) -> None:
+        def checkout() -> None:
+            task.step("charge", math.factorial, 7, policy=vectord.StepPolicy(renamed_from=renamed_from))
+            paid.extend(step.number for step in client.tasks.steps(task.id) if step.name.endswith("charge"))
+
+        task.step("checkout", checkout, policy=vectord.StepPolicy(has_steps=True))
+
+    old.__name__ = new.__name__ = "order"
+    with worker_of(queue, old, version="old"):
+        id = client.tasks.submit(queue)
+        eventually("the wait", lambda: client.tasks.get(id).status == "blocked")
+    client.tasks.send(id, True)
+    with worker_of(queue, new, version="new"):
+        eventually("an end", lambda: (task := client.tasks.get(id)).parked or task.status == "completed")
+    assert paid == ([1] if renamed_from else [])

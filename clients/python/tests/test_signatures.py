@@ -6,9 +6,11 @@ import functools
 import subprocess
 import sys
 import threading
+from pathlib import Path
 from typing import Any
 
 import pydantic
+from pydantic_ai import Agent
 
 from vectord._worker import signatures
 
@@ -16,6 +18,14 @@ from vectord._worker import signatures
 @dataclasses.dataclass(frozen=True)
 class Supplier:
     name: str
+
+    def pay(self) -> None:
+        pass
+
+
+class Account:
+    def __init__(self, owner: object) -> None:
+        self.owner = owner
 
 
 class Order(pydantic.BaseModel):
@@ -41,6 +51,10 @@ def test_inputs() -> None:
     f(Order(items={"a"}, due=day), Order(items={"b"}, due=day), differ=True)
     f({1: "a", (2, 3): "b"}, {1: "a", (2, 4): "b"}, differ=True)
     f("\ud800", "\ud801", differ=True)
+    f(Path("a.pdf"), Path("b.pdf"), differ=True)
+    f(Account("acme"), Account("bolt"), differ=True)
+    f(Account([]), Account(["an earlier step has added this"]), differ=False)
+    f(Agent("test"), Agent("test", retries=7), differ=False)
     f(2**70, 2**70 + 1, differ=True)
     f([threading.Lock(), 1], [threading.Lock(), 2], differ=True)
     f({"a": 1, "b": 2}, {"b": 2, "a": 1}, differ=False)
@@ -52,6 +66,10 @@ def test_cycle_is_no_error() -> None:
     cycle: list[Any] = []
     cycle.append(cycle)
     assert not signatures.has_whole_input(of(pay, cycle))
+
+
+def test_method_of_a_value() -> None:
+    assert signatures.inputs_differ(of(Supplier("acme").pay), of(Supplier("bolt").pay))
 
 
 def test_forms_of_one_call() -> None:

@@ -23,7 +23,7 @@ import msgspec
 from . import _json
 from ._adapters import unsupported
 from ._redaction import slots_of
-from ._values import fields_of
+from ._values import fields_of, is_installed
 from ._worker import shapes
 
 VALUES_MAX = 1_000_000
@@ -36,7 +36,6 @@ _PLAIN = frozenset({str, int, float, bool, type(None)})
 _SEQUENCES = (list, collections.deque)
 _FROZEN = (tuple, frozenset)
 _FACTORIES: dict[str, Any] = {kind.__name__: kind for kind in (int, float, str, list, set, dict)}
-_LIBRARY_FOLDERS = ("site-packages", "dist-packages")
 
 
 class Part(NamedTuple):
@@ -94,12 +93,7 @@ def is_part(kind: type, package: str = "") -> bool:
     if dataclasses.is_dataclass(kind) or hasattr(kind, "model_fields"):
         return True
 
-    return _package_of(kind) == package or not _is_installed(kind)
-
-
-def _is_installed(kind: type) -> bool:
-    file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
-    return any(folder in file for folder in _LIBRARY_FOLDERS)
+    return _package_of(kind) == package or not is_installed(kind)
 
 
 def contents_of(part: Any) -> Any:
@@ -246,7 +240,7 @@ class Writer:
         self._names.add(name, value)
 
         kind = getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
-        if isinstance(value, list) and _is_installed(kind) and getattr(value, "__dict__", None):
+        if isinstance(value, list) and is_installed(kind) and getattr(value, "__dict__", None):
             kind = list  # the class would lack its attributes
 
         written: dict[str, Any] = {"name": name, "class": shapes.name_of(kind)}

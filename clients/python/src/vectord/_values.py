@@ -210,6 +210,12 @@ def _equal(a: Any, b: Any) -> bool:
         return same_class and hasattr(b, "tolist") and a.tolist() == b.tolist()
 
 
+def is_installed(kind: type) -> bool:
+    """Reports whether a class belongs to an installed library."""
+    file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
+    return any(folder in file for folder in ("site-packages", "dist-packages"))
+
+
 def is_number_class(kind: type) -> bool:
     """Reports whether a class is a subclass of int or float, or a number of NumPy such as float32."""
     if issubclass(kind, enum.Enum):

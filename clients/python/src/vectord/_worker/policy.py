@@ -50,7 +50,7 @@ class StepPolicy:
     """The step runs even if a stored one with the same function and input is still unreached."""
 
     def __post_init__(self) -> None:
-        check_ignore(self.ignore)
+        check_replay_options(self.ignore, self.renamed_from)
         if self.retries is not None and not 0 <= self.retries <= RETRIES_MAX:
             raise ValueError(f"retries is {self.retries}, expected 0 to {RETRIES_MAX}")
         for name in ("backoff", "max_backoff", "timeout"):
@@ -68,9 +68,11 @@ class InPlacePolicy(StepPolicy):
     """For an async step that keeps its worker during any backoff, because its caller must not start over."""
 
 
-def check_ignore(ignore: object) -> None:
+def check_replay_options(ignore: object, renamed_from: object) -> None:
     if isinstance(ignore, str):
         raise TypeError(f"ignore is {ignore!r}, expected a list of names")
+    if not isinstance(renamed_from, str | None):
+        raise TypeError(f"renamed_from is {renamed_from!r}, expected one name: choose it with task.has_step")
 
 
 DEFAULT = StepPolicy()

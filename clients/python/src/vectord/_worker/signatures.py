@@ -9,12 +9,15 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
+import sys
+import types
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
-from .._values import fields_of, is_number_class, plain_number
+from .._redaction import READABLE
+from .._values import fields_of, is_installed, is_number_class, plain_number
 from .inputs import by_names
 
 ALL = "*"  # in `ignore`
@@ -61,12 +64,14 @@ def of_call(
         function, args, kwargs = function.func, (*function.args, *args), {**function.keywords, **kwargs}
 
     arguments = by_names(function, args, kwargs)
-    has_state = bool(getattr(function, "__closure__", None)) or hasattr(function, "__self__")
+    is_method = not isinstance(getattr(function, "__self__", sys), types.ModuleType)  # a built-in has its module
+    has_state = is_method or bool(getattr(function, "__closure__", None))
     if getattr(function, "__name__", "") == "<lambda>":
         captured = _captured(function)
-        # Steps may change a list or an object, and a replay skips them. So only values count.
-        values = {name: value for name, value in captured.items() if type(value).__hash__ not in (None, object.__hash__)}
+        values = {name: value for name, value in captured.items() if value is None or _is_value(value)}
         arguments, has_state = values | arguments, len(values) < len(captured)
+    elif is_method and _is_value(function.__self__):
+        arguments, has_state = {"self": function.__self__, **arguments}, False
     elif not hasattr(function, "__qualname__"):  # an object that can be called
         has_state = True
 
@@ -120,29 +125,53 @@ class _Writer:
 
     def encode(self, value: Any) -> bytes:
         with contextlib.suppress(TypeError, UnicodeError):  # msgspec sorts only texts and numbers
-            return msgspec.json.encode(value, enc_hook=self._other, order="sorted")
+            return _encode_plain(value)
 
-        fields = value if isinstance(value, dict) else fields_of(value)
-        if fields is not None:
-            return b"{%b}" % b",".join(sorted(self.encode(key) + b":" + self.encode(item) for key, item in fields.items()))
+        if isinstance(value, dict):
+            return self._encode_fields(value)
         if isinstance(value, (set, frozenset)):
             return b"[%b]" % b",".join(sorted(map(self.encode, value)))
         if isinstance(value, (list, tuple)):
             return b"[%b]" % b",".join(map(self.encode, value))
-        return ascii(value if isinstance(value, str) else self._opaque(value)).encode()
-
-    def _other(self, value: Any) -> Any:
-        if isinstance(value, str):
-            return str.__str__(value)
+        if isinstance(value, (str, *READABLE)):
+            return ascii(str(value)).encode()
         if is_number_class(type(value)):
-            return plain_number(value)
-        if (fields := fields_of(value)) is not None:
-            return fields
-        return self._opaque(value)
+            return self.encode(plain_number(value))
+        return self._encode_object(value)
 
-    def _opaque(self, value: Any) -> str:
+    def _encode_fields(self, fields: dict[Any, Any]) -> bytes:
+        return b"{%b}" % b",".join(sorted(self.encode(key) + b":" + self.encode(item) for key, item in fields.items()))
+
+    def _encode_object(self, value: Any) -> bytes:
+        fields = fields_of(value)
+        if fields is None and _is_record(value):
+            fields = vars(value)
+        if fields is None:
+            return self._opaque(value)
+
+        inner = _Writer()
+        data = inner._encode_fields(fields)
+        if not inner.is_whole and is_installed(type(value)):  # such as an agent, which changes with its use
+            return self._opaque(value)
+        self.is_whole &= inner.is_whole
+        return data
+
+    def _opaque(self, value: Any) -> bytes:
         self.is_whole = False
-        return _name_of(value)
+        return ascii(_name_of(value)).encode()
+
+
+def _is_value(value: object) -> bool:
+    """Reports whether no step can change a value. A replay would skip such a change."""
+    return type(value).__hash__ not in (None, object.__hash__) and not callable(value)
+
+
+def _is_record(value: object) -> bool:
+    """Reports whether an object of the program's own class has only values as its attributes."""
+    attributes = getattr(value, "__dict__", None)
+    if not attributes or callable(value) or is_installed(type(value)) or type(value).__module__ in sys.stdlib_module_names:
+        return False
+    return all(one is None or _is_value(one) for one in attributes.values())
 
 
 def _name_of(function: Any) -> str:

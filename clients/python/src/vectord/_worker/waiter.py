@@ -23,7 +23,7 @@ from .journal import Journal
 from .journal.doubts import CHILD, Loop
 from .journal.names import derived_name, is_name
 from .pauses import Pauses
-from .policy import check_ignore
+from .policy import check_replay_options
 from .sender import Entry, Signal
 from .signatures import Signature
 from .waits import Ask, Child, First, Receive, Sleep, Wait
@@ -85,9 +85,9 @@ class Waiter:
 
     def _child(self, name: str, options: dict[str, Any], fields: dict[str, Any]) -> NewChild:
         journal = self._journal
-        name = journal.stored_name(name, options.pop("renamed_from", None))
-        ignore, is_new = options.pop("ignore", ()), options.pop("new", False)
-        check_ignore(ignore)
+        ignore, renamed_from, is_new = options.pop("ignore", ()), options.pop("renamed_from", None), options.pop("new", False)
+        check_replay_options(ignore, renamed_from)
+        name = journal.stored_name(name, renamed_from)
 
         task, signature = task_body(options), None
         if journal.needs_signature(name):

@@ -19,6 +19,7 @@ from ... import _replaying, _requests, _scope, errors, models
 from .. import callers, signatures
 from ..logs import logger
 from ..sender import Signal
+from .names import HOLDS_GIVEN_UP
 from .steps import is_stopping
 from .waiting import Waiting
 
@@ -40,6 +41,8 @@ class Journal(Waiting):
             known = self._sender.cache.take(leased)
             known.update(transport, leased)
             self.known, self._stored, self._replays = known, known.by_name, known.ended
+            if (mark := known.by_name.get(HOLDS_GIVEN_UP)) is not None:
+                self.may_hold, self._replays = False, known.ended - mark.ended
         parents = leased.parents or []
         for i, parent in enumerate(parents):
             if parent.result_omitted:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import collections
+import itertools
 import time
 from collections.abc import Callable, Collection, Iterable
 
@@ -29,8 +31,8 @@ class Doubts(RunState):
         name = self.full_name(name)
         if renamed_from is None or not self._stored:
             return name
-        old = self.full_name(renamed_from)
-        return old if old in self._stored and name not in self._stored else name
+        names = name, self.full_name(renamed_from), renamed_from  # the last one has moved from another function
+        return next((one for one in names if one in self._stored), name)
 
     def needs_signature(self, name: str) -> bool:
         """Reports whether the caller's step is compared. An adapter has a rule of its own."""
@@ -55,7 +57,8 @@ class Doubts(RunState):
             self.park(
                 f"the step {name!r} has another input than in the run that has stored it, although the code is the same. "
                 "Make its input the same in each run: sort sets, and get times and random values from a step. "
-                f"If a difference is harmless, leave that argument out with ignore=[…] (of {', '.join(signature.arguments)})",
+                f"If a difference is harmless, leave that argument out with ignore=[…] (of {', '.join(signature.arguments)}). "
+                "If a rerun has changed an earlier step, rerun this one too",
                 name,
             )
 
@@ -72,6 +75,7 @@ class Doubts(RunState):
         changes = turns.changes
         if signature is not None and not signature.is_new and self._stored:
             yield from self._until_twins_are_reached(operation, signature.text, shown, loop)
+            yield from self._until_moved_twins_are_reached(operation, signature.text, loop)
         if turns.peers is not None:
             yield from self._until_order_is_harmless(operation, signature.text if signature else signatures.OF_ADAPTER, loop)
         if takes_turns and changes != turns.changes:
@@ -126,11 +130,38 @@ class Doubts(RunState):
         refuse_mismatch()
         missing = [twin for twin in twins if twin.name in turns.unreached]
         if missing:
-            message = _renamed_message(name, missing[0].name)
+            message = _renamed_message(name, missing[0].name, missing[0].name.rpartition(WITHIN)[2])
             if all(self._is_gone(twin, turns) for twin in missing):
                 self.park(message, name)
             yield from self.until_reached([twin.name for twin in missing], message, loop, name)
             refuse_mismatch()
+
+    def _until_moved_twins_are_reached(self, operation: Operation, signature: str, loop: Loop) -> Pauses:
+        """New code may have moved a step into an outer step, or out of one."""
+        if self._of_other_code is None:
+            others = collections.defaultdict[str, list[Stored]](list)
+            for step in self._stored.values():
+                if step.version != self.version and signatures.has_whole_input(step.signature) and self._is_paid(step):
+                    others[step.signature].append(step)
+            self._of_other_code = others
+
+        level = self.current_step() or ""
+        twins = [step for step in self._of_other_code.get(signature, ()) if step.within != level]
+        yield from self._until(operation.turns, lambda: all(map(self._is_passed, twins)), loop)
+        for twin in itertools.filterfalse(self._is_passed, twins):
+            self.park(_renamed_message(operation.name, twin.name, twin.name), operation.name)
+
+    def _is_passed(self, step: Stored) -> bool:
+        """Reports whether this run has reached a step, or skips it with a step around it."""
+        if step.name in self._used or step.name in self._given_up:
+            return True
+
+        outer = self._stored.get(step.within)
+        while outer is not None:
+            if outer.signature == signatures.SKIPPABLE or (outer.ended and outer.name in self._used):
+                return True
+            outer = self._stored.get(outer.within)
+        return False
 
     def _twins(self, turns: Turns, signature: str, shown: bytes | None) -> Collection[Stored]:
         """Returns the steps of the caller's function that were paid for, and may be a new step."""
@@ -182,10 +213,10 @@ class Doubts(RunState):
         return self.cancelled.is_set() or self._ended or self.misfit is not None or self.is_suspended()
 
 
-def _renamed_message(name: str, old: str) -> str:
+def _renamed_message(name: str, old: str, old_in_code: str) -> str:
     return (
         f"the new step {name!r} has the function and the input of {old!r}, which the replay has not reached. "
-        f"If it was renamed, give it renamed_from={_own(old)!r}. If both must run, give it new=True"
+        f"If it was renamed, give it renamed_from={old_in_code!r}. If both must run, give it new=True"
     )
 
 
@@ -194,7 +225,3 @@ def _taken_message(name: str, old: str) -> str:
         f"the new step {name!r} has the function and the input with which {old!r} has run, and that step has another "
         "input now. Name steps by what they work on, and not by their positions. If it must run again, give it new=True"
     )
-
-
-def _own(name: str) -> str:
-    return name.rpartition(WITHIN)[2]

@@ -11,6 +11,7 @@ NAME_BYTES_MAX = 128
 ASK_PREFIX = "ask "  # of the names of questions that the function has not named
 GIVEN_UP = "(given up)"  # ends the name of the step that says so about another one
 NOTE = "(context)"  # ends the name of a step that has the changes of another one; see `keepers`
+HOLDS_GIVEN_UP = f"waiting for slow branches {GIVEN_UP}"  # see `Waiting.replay_without_holds`
 WITHIN = " > "  # between the names of an outer step and of an inner one
 INNER_NAME_BYTES_MAX = 100  # which leaves room for the names that are derived from it
 

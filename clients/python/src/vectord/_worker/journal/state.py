@@ -109,6 +109,7 @@ class RunState(_scope.Run):
         self._reached: set[str] = set()  # the names of questions; unlike in `_used`, they stay
         self._replays = 0  # stored steps that this run has not reached; 0 once it has got beyond them
         self._turns: Turns | None = None  # of the task's function
+        self._of_other_code: Mapping[str, list[Stored]] | None = None  # paid steps, by their signatures
         self._mismatched: set[str] = set()  # stored steps that this run has reached with other inputs
         self._declared_new: set[str] = set()  # steps of this run with the option `new`
         self._seen: dict[str, None] = {}  # failed steps whose errors the function has got, unless handled
@@ -119,6 +120,8 @@ class RunState(_scope.Run):
         self._waits: dict[str, None] = {}  # the names of the steps for which the task must wait, in order
         self._asked: dict[str, int] = {}  # how often this run has asked each question, by its first name
         self._asked_anew: set[str] = set()  # the outer steps, or "", with a new question without a name
+        self.may_hold = True
+        """Outcomes may wait for steps that no branch has reached; see `replay_without_holds`."""
         self.suspended = False
         self.mistake: errors.Fail | None = None
         self.misfit: outcomes.Error | None = None
@@ -190,7 +193,7 @@ class RunState(_scope.Run):
             stored = [step for step in self._stored.values() if not step.within]
         else:
             stored = [self._stored[name] for name in self.stored_within(outer.name)]
-        return Turns(stored, self.version, functools.partial(self._is_quiet, outer), undoing=self.leased.undoing)
+        return Turns(stored, self, functools.partial(self._is_quiet, outer))
 
     def _is_quiet(self, outer: Step | None) -> bool:
         with self._lock:
@@ -323,6 +326,10 @@ class RunState(_scope.Run):
         for signal in idle:
             del self._idle[signal]
         wake(idle)
+
+    @abc.abstractmethod
+    def replay_without_holds(self) -> None:
+        """Ends this run, because a timer has fired while an outcome was held."""
 
     @abc.abstractmethod
     def stop(self) -> None:

@@ -19,6 +19,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Mapping
+from typing import Protocol
 
 from .. import signatures
 from ..cache import Key, Stored
@@ -62,17 +63,35 @@ class Operation:
     def __enter__(self) -> Operation:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        if self.is_open:
-            self.turns.close(self)
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if not self.is_open:
+            return
+
+        is_timed_out = kind is asyncio.CancelledError and self.key is not None and self.turns.is_held
+        self.turns.close(self)
+        if is_timed_out:
+            self.turns.owner.replay_without_holds()
+
+
+class Owner(Protocol):
+    """What Turns need of their journal. They never call it with their lock."""
+
+    version: str
+    may_hold: bool
+
+    @property
+    def undoing(self) -> bool: ...
+
+    def replay_without_holds(self) -> None: ...
 
 
 class Turns:
     """The line in which the operations of one function wait. Any thread may call the methods."""
 
-    def __init__(self, stored: Iterable[Stored], version: str, is_quiet: Callable[[], bool], *, undoing: bool) -> None:
-        self._version = version
-        self._undoing = undoing
+    def __init__(self, stored: Iterable[Stored], owner: Owner, is_quiet: Callable[[], bool]) -> None:
+        self.owner = owner
+        self._version = owner.version
+        self._undoing = owner.undoing
         self._is_quiet = is_quiet  # no step of the function runs; never call it with the lock
         self._stored = {step.name: step for step in stored}
         self._lock = threading.RLock()  # guards the fields below, and is taken after all others
@@ -83,7 +102,9 @@ class Turns:
         self._open: dict[Operation, None] = {}
         self._line: list[tuple[Key, int, Operation]] = []  # a heap; entries with outdated keys are skipped
         self._arriving = 0
-        self._awaits_predecessors = not undoing
+        self._awaits_predecessors = not owner.undoing
+        self.is_held = False
+        """The line waits for a missing step. No outcome can have cancelled a caller meanwhile."""
         self._is_dissolved = False  # see `_dissolve`
         self._places: dict[str, Mapping[str, str]] = {}  # of the waits and children that this run has stored
         self._after: tuple[Key, str] = (_BEFORE_ALL, "")
@@ -212,7 +233,11 @@ class Turns:
                 if not self._misses_step(operation) and (loop is not None or not self._misses_predecessor(operation)):
                     self._hand_out(operation)
                     return
+                if not self.owner.may_hold:
+                    self._give_up_order(operation)
+                    continue
                 pause = operation.pause = Pause(loop, POLL_SECONDS)
+                self.is_held = True
 
             yield pause
             if is_over() or self.stalled_seconds(since) > _patience(loop):
@@ -250,6 +275,7 @@ class Turns:
         if operation.name:
             self._after = max(self._after, (operation.key, operation.name))
         self.changes += 1
+        self.is_held = False
         self.close(operation)
 
     def _first(self) -> Operation | None:

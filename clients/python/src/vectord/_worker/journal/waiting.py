@@ -16,7 +16,7 @@ from ..cache import Stored
 from ..outcomes import RESULT_BYTES_MAX, Outcome
 from ..sender import Entry, Signal
 from ..waits import Ask
-from .names import ASK_PREFIX, digest, is_name, is_unnamed_question
+from .names import ASK_PREFIX, HOLDS_GIVEN_UP, digest, is_name, is_unnamed_question
 from .output import LINE_BYTES_MAX, Output
 from .state import Step, within_field
 from .steps import FunctionSteps
@@ -173,6 +173,18 @@ class Waiting(FunctionSteps, Output):
             elif self._waits and not self._ended:  # otherwise the function has not cared for this branch
                 self.suspended = True
         raise errors.Suspended
+
+    def replay_without_holds(self) -> None:
+        """A replay skips the time of stored steps, but not that of a slow branch. So a timeout can end
+        while its step waits for that branch, although the step was in time before. The function
+        must not go on to its fallback. It runs again, and a step tells later runs to hold nothing."""
+        with self._lock:
+            if self.undoing or self._is_over():
+                return
+
+            self.outbox.offer(Entry("step", msgspec.json.encode({"name": HOLDS_GIVEN_UP, "sleep_ms": 1})))
+            self._waits[HOLDS_GIVEN_UP] = None
+            self.suspended = True
 
     def waiting(self) -> Outcome:
         """Returns the outcome of a suspended function."""
