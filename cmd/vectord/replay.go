@@ -28,7 +28,7 @@ type replayCmd struct {
 	Tag   []string `help:"Only tasks with this tag; repeatable." sep:"none"`
 	Where []string `help:"Only tasks with this value, such as payload.user=7; repeatable." sep:"none" placeholder:"PATH=VALUE"`
 
-	Allow        []replay.Verdict `help:"Exit with 0 despite these verdicts." placeholder:"VERDICT" enum:"repeats,parked,other-input,fails,no-function,unchecked"`
+	Allow        []replay.Verdict `help:"Exit with 0 despite these verdicts." placeholder:"VERDICT" enum:"repeats,parked,other-input,fails,no-function,unreached,unchecked"`
 	FailFast     bool             `help:"Stop after the first verdict that makes the exit code 1."`
 	StartTimeout time.Duration    `help:"How long the program may take to start its worker." default:"1m"`
 	Timeout      time.Duration    `help:"How long the replay of one task may take." default:"30s"`
@@ -55,12 +55,13 @@ The exit code is 1 if a task has one of these verdicts:
     other-input  a finished step gets another input, and would return its old result
     fails        the function fails before it gets to where the task is now
     no-function  the program has no function for the task
+    unreached    the replay stops without a finished step, which later code may repeat under another name
     unchecked    the replay took too long, crashed, or needed a write
 
 These verdicts are only listed:
 
     fails-later  the function fails beyond its stored steps, as the old code may
-    partial      a step's function would have to run before the other steps are reached`
+    partial      steps within an unfinished step, waits, or the rest of a fan-out were not replayed`
 }
 
 // Validate is called by the parser.
@@ -111,6 +112,7 @@ func (c *replayCmd) Run(s *session) error {
 
 func (c *replayCmd) options() (o replay.Options, err error) {
 	o = replay.Options{Program: c.Program, Environ: os.Environ(), StartTimeout: c.StartTimeout, TaskTimeout: c.Timeout}
+	o.Allowed = c.Allow
 	o.StopsAt = func(v replay.Verdict) bool { return c.FailFast && c.blocks(v) }
 
 	selection := taskSelection{Queue: c.Queue, Type: c.Type, Tag: c.Tag, Where: c.Where}

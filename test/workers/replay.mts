@@ -85,6 +85,15 @@ const functions: Record<string, (task: RunningTask) => Promise<unknown>> = {
         await task.step('charge', charge, {input});
         await finish(task);
     },
+    async moved(task) {
+        if (isNew) {
+            await task.ask('Ship it?', {name: 'approval'});
+            await task.step('payment', pay, {input});
+        } else {
+            await task.step('charge', charge, {input});
+            await finish(task);
+        }
+    },
     async new_child(task) {
         if (isNew) await task.spawn('audit', 'nobody', 1, {...elsewhere, isNew: true});
         await task.step('charge', charge, {input});

@@ -119,6 +119,16 @@ def declared_new(task: RunningTask) -> None:
 
 
 @worker.task
+def moved(task: RunningTask) -> None:
+    if NEW:
+        task.ask("Ship it?", name="approval")
+        task.step("payment", pay, 950)
+    else:
+        task.step("charge", charge, 950)
+        finish(task)
+
+
+@worker.task
 def new_child(task: RunningTask) -> None:
     if NEW:
         task.spawn("audit", "nobody", 1, queue="elsewhere", new=True)

@@ -100,6 +100,7 @@ func (p *replayProgram) functions() map[string][]action {
 		"rewritten":        {stepOf(payment, either(p.New, p.pay, p.charge), usual), finish},
 		"declared_renamed": {stepOf(payment, p.charge, worker.StepOptions{Input: 950, RenamedFrom: either(p.New, "charge", "")}), finish},
 		"declared_new":     {either(p.New, stepOf("fee", p.pay, worker.StepOptions{New: true}), nothing), charge, finish},
+		"moved":            {either(p.New, inTurn(askFor("approval"), stepOf(payment, p.pay, usual)), inTurn(charge, finish))},
 		"new_child":        {either(p.New, spawnOf("audit", "nobody", worker.ChildOptions{New: true}), nothing), charge, finish},
 		"renamed_child":    {either(p.New, spawnOf("helper", "somebody"), spawnOf("child", "nobody")), finish},
 		"removed":          {either(p.New, nothing, stepOf("fee", p.pay, worker.StepOptions{Input: 10})), charge, finish},

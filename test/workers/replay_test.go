@@ -38,10 +38,11 @@ var replayed = map[string]string{
 	"renamed":          "parked",
 	"rewritten":        "repeats", // the step has another name and another function
 	"declared_renamed": "goes-on",
-	"declared_new":     "partial",
-	"new_child":        "goes-on", // which is declared as new
+	"declared_new":     "unreached",
+	"moved":            "unreached", // the step has another name, and follows the question
+	"new_child":        "goes-on",   // which is declared as new
 	"renamed_child":    "repeats",
-	"removed":          "goes-on", // its first step
+	"removed":          "unreached", // its first step
 	"other_input":      "other-input",
 	"other_result":     "parked",
 	"raises":           "fails",
@@ -333,6 +334,8 @@ func (s *replayScene) checkReport() {
 		s.t.Errorf("want a summary, and no control code: %q", output)
 	}
 	s.expect(0, "replayed 2 tasks: 2 fails\n", "--type", "raises", "--allow", "fails")
+	s.expect(1, `stops at "approval" without the finished steps ["charge"]`, "--type", "moved")
+	s.expect(0, "replayed 2 tasks: 2 unreached\n", "--type", "declared_new", "--allow", "unreached")
 	s.expect(1, "has not got the program's write PUT /states/greeting\n", "--type", "writes", "--allow", "fails")
 	s.expect(0, "no unfinished tasks with steps\n", "--where", "payload.user=7", "--", "false")
 	s.expect(2, "--allow", "--allow", "everything")

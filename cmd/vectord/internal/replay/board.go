@@ -52,6 +52,7 @@ type trial struct {
 type board struct {
 	queue   string // see queuePath
 	timeout time.Duration
+	allowed []Verdict // see judge
 
 	mu      sync.Mutex    // guards the fields below, and the trials that they have
 	changed chan struct{} // is closed and replaced at each change
@@ -72,9 +73,10 @@ type board struct {
 	writes   []string
 }
 
-func newBoard(queue string, timeout time.Duration) *board {
-	return &board{queue: queue, timeout: timeout, changed: make(chan struct{}), workers: map[string]api.AgentConfig{},
-		agents: map[string]bool{}, otherQueues: map[string]bool{}, leased: map[api.LeaseID]*trial{}}
+func newBoard(queue string, timeout time.Duration, allowed []Verdict) *board {
+	return &board{queue: queue, timeout: timeout, allowed: allowed, changed: make(chan struct{}),
+		workers: map[string]api.AgentConfig{}, agents: map[string]bool{}, otherQueues: map[string]bool{},
+		leased: map[api.LeaseID]*trial{}}
 }
 
 // queuePath names a queue together with its team, which is empty or "/teams/NAME".
@@ -304,7 +306,7 @@ func (b *board) call(c *api.TaskCall) api.CallOutcome {
 	}
 
 	t.end = *c
-	b.findings = append(b.findings, judge(t))
+	b.findings = append(b.findings, judge(t, b.allowed...))
 	b.bytes, b.progressAt = b.bytes-t.bytes, time.Now()
 	return api.CallOutcome{Status: t.task.Status}
 }

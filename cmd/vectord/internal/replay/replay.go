@@ -50,6 +50,7 @@ type Options struct {
 	TaskTimeout  time.Duration // for one run of a function
 
 	Progress func(replayed, all int) // is called now and then
+	Allowed  []Verdict               // a task gets one of these only if it has no other verdict that blocks
 	StopsAt  func(Verdict) bool      // ends the replay soon after such a verdict
 }
 
@@ -76,7 +77,8 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	}
 
 	_, team := replaying.CutTeam(o.URL)
-	r := &replay{options: o, server: server, tasks: tasks, board: newBoard(queuePath(team, o.Select.Queue), o.TaskTimeout)}
+	b := newBoard(queuePath(team, o.Select.Queue), o.TaskTimeout, o.Allowed)
+	r := &replay{options: o, server: server, tasks: tasks, board: b}
 	if r.agentsBefore, err = r.realAgents(ctx); err != nil {
 		return Result{}, err
 	}

@@ -9,6 +9,9 @@ import (
 	"github.com/vectord/vectord/api"
 )
 
+// namedStepsMax is how many unreached steps a finding names.
+const namedStepsMax = 10
+
 // Verdict says what the program would do with a task.
 type Verdict string
 
@@ -19,15 +22,16 @@ const (
 	OtherInput Verdict = "other-input" // a finished step would return its result for another input
 	Fails      Verdict = "fails"       // the function fails before it gets to where the task is
 	NoFunction Verdict = "no-function" // no worker of the program can do the task
+	Unreached  Verdict = "unreached"   // a finished step was not reached, so later code may repeat it
 	Unchecked  Verdict = "unchecked"   // the replay has shown nothing
 
 	FailsLater Verdict = "fails-later" // the function fails beyond its stored steps, as the old code may
-	Partial    Verdict = "partial"     // the task goes on, but a function must run before its other steps
+	Partial    Verdict = "partial"     // inner steps, waits or the rest of a fan-out were not replayed
 	GoesOn     Verdict = "goes-on"
 )
 
 // Verdicts has all verdicts, in the order above.
-var Verdicts = []Verdict{Repeats, Parked, OtherInput, Fails, NoFunction, Unchecked, FailsLater, Partial, GoesOn}
+var Verdicts = []Verdict{Repeats, Parked, OtherInput, Fails, NoFunction, Unreached, Unchecked, FailsLater, Partial, GoesOn}
 
 // Blocks reports whether the verdict speaks against a deployment.
 func (v Verdict) Blocks() bool { return v != FailsLater && v != Partial && v != GoesOn }
@@ -58,8 +62,9 @@ func noFunction(task listed) Finding {
 	return newFinding(task, NoFunction, "", "no worker of the program %s", wanted)
 }
 
-// judge returns the finding for a run that has ended.
-func judge(t *trial) Finding {
+// judge returns the finding for a run that has ended. If several apply, it prefers one that blocks
+// and is not allowed, so that allowing one verdict does not hide another.
+func judge(t *trial, allowed ...Verdict) Finding {
 	switch end := &t.end; {
 	case end.Park:
 		return newFinding(t.listed, Parked, end.Error.Step, "%s", end.Error.Message)
@@ -76,10 +81,20 @@ func judge(t *trial) Finding {
 	}
 
 	r := newRun(t)
-	for _, check := range []func() (Finding, bool){r.repetition, r.otherInput, r.failure, r.rest} {
+	var findings []Finding
+	for _, check := range []func() (Finding, bool){r.repetition, r.otherInput, r.failure, r.leftBehind, r.rest} {
 		if finding, found := check(); found {
+			findings = append(findings, finding)
+		}
+	}
+
+	for _, finding := range findings {
+		if finding.Verdict.Blocks() && !slices.Contains(allowed, finding.Verdict) {
 			return finding
 		}
+	}
+	if len(findings) > 0 {
+		return findings[0]
 	}
 	return newFinding(t.listed, GoesOn, "", "")
 }
@@ -155,7 +170,7 @@ func (r *run) unreachedAfter(number int) []*api.Step {
 }
 
 // placeOf returns the number of the last step whose outcome the function had before it began a
-// step. The code has gone on without the unreached steps up to there, so it has removed them.
+// step. The code has gone on without the unreached steps up to there; leftBehind reports those.
 func (r *run) placeOf(n *api.NewStep) int {
 	if after := r.stored[n.After]; after != nil {
 		return after.Number
@@ -183,7 +198,8 @@ func (r *run) repetition() (Finding, bool) {
 		mayBeSame := func(step *api.Step) bool { return r.hasPaid(step) && !r.isPeer(n, step) }
 		if paid := slices.IndexFunc(ahead, mayBeSame); paid >= 0 {
 			return newFinding(r.listed, Repeats, n.Name,
-				"%q would begin, but the stored %q is not reached: declare it as renamed or as new",
+				"%q would begin, but the stored %q is not reached: declare it as renamed, "+
+					"or as new and check the later steps yourself",
 				n.Name, ahead[paid].Name), true
 		}
 	}
@@ -238,6 +254,56 @@ func (r *run) waits() bool {
 		return r.task.Error == nil && slices.ContainsFunc(r.steps, isOpen)
 	}
 	return false
+}
+
+// leftBehind finds finished steps that the run has not reached. The code may have removed them. It
+// may also repeat them under other names beyond the place where the replay stops.
+func (r *run) leftBehind() (Finding, bool) {
+	if r.endsTask() {
+		return Finding{}, false
+	}
+
+	var names []string
+	for _, step := range r.unreached {
+		if r.hasPaid(step) && !r.waitsForPermit(step) {
+			names = append(names, step.Name)
+		}
+	}
+	if len(names) == 0 {
+		return Finding{}, false
+	}
+
+	named := fmt.Sprintf("%q", names[:min(len(names), namedStepsMax)])
+	if more := len(names) - namedStepsMax; more > 0 {
+		named += fmt.Sprintf(" and %d more", more)
+	}
+	return newFinding(r.listed, Unreached, names[0], "the replay stops%s without the finished steps %s: "+
+		"check that no later step repeats them under another name", r.stop(), named), true
+}
+
+// endsTask reports whether the task would end without a further step, child or follow-up task.
+func (r *run) endsTask() bool {
+	completes := r.end.Kind == api.CallComplete && len(r.end.Effects.Tasks) == 0
+	hasUndone := r.task.Undoing && r.end.Error.Code == api.ErrorCancelled
+	return len(r.begun) == 0 && (completes || hasUndone)
+}
+
+// waitsForPermit reports whether a peer may have kept the run from a stored step; see isPeer.
+func (r *run) waitsForPermit(step *api.Step) bool {
+	for i := range r.begun {
+		if n := &r.begun[i]; r.isPeer(n, step) && !slices.Contains(r.trace.DeclaredNew, n.Name) {
+			return true
+		}
+	}
+	return false
+}
+
+// stop returns the words for the step at which the run has stopped, or "" if there is none.
+func (r *run) stop() string {
+	if len(r.end.WaitFor) == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" at %q", slices.Min(r.end.WaitFor))
 }
 
 // rest finds stored steps that the run could not reach without beginning a step.

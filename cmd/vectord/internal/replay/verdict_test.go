@@ -12,6 +12,7 @@ import (
 // TestVerdicts has the runs that real workers cannot be made to have; see also test/workers.
 //
 // A stored step is "NAME KIND STATUS [OUTER]", and a step that begins is "NAME KIND [AFTER]".
+// The code declares the step "new" as new.
 func TestVerdicts(t *testing.T) {
 	f := func(status api.TaskStatus, stored, reached, begun, failure string, want Verdict) {
 		t.Helper()
@@ -31,7 +32,7 @@ func TestVerdicts(t *testing.T) {
 			}
 			run.begun, run.end.WaitFor = append(run.begun, n), append(run.end.WaitFor, n.Name)
 		}
-		run.end.Error.Code = failure
+		run.end.Error.Code, run.trace.DeclaredNew = failure, []string{"new"}
 
 		if got := judge(run); got.Verdict != want {
 			t.Errorf("got %s (%s), want %s", got.Verdict, got.Reason, want)
@@ -46,26 +47,56 @@ func TestVerdicts(t *testing.T) {
 	f(running, "a task waiting", "", "b task", "", Repeats)
 	f(queued, "a function failed", "", "b function", "", Repeats)
 
-	// The code has gone on without a, or a has paid nothing.
-	f(queued, "a function completed, b function completed", "b", "c function b", "", GoesOn)
+	// The code has removed a, or has moved it behind b under another name.
+	f(asks, "a function completed, b question waiting", "b", "", "", Unreached)
+	f(asks, "a task waiting, b question waiting", "b", "", "", Unreached)
+	f(queued, "a function completed, b question completed", "b", "c function b", "", Unreached)
+	f(queued, "a function completed, b question completed", "b", "", "Denied", Unreached)
+
+	// The replay cannot get past a step that is declared as new, has not ended, or waits.
+	f(asks, "a function completed, b question waiting", "", "new function", "", Unreached)
+	f(running, "a function completed, b function running", "b", "b function", "", Unreached)
+	f(queued, "a function completed, b sleep waiting", "", "c sleep", "", Unreached)
+
+	// The unreached step has paid nothing.
+	f(asks, "a sleep completed, b question waiting", "b", "", "", GoesOn)
+	f(asks, "a function completed, b question waiting", "a", "new function a", "", Partial)
 	f(running, "a function running", "", "b function", "", Partial)
 	f(asks, "a question waiting", "", "b function", "", Partial)
 	f(queued, "a sleep cancelled", "", "b sleep", "", GoesOn)
-
-	// A step that has not ended comes first now.
-	f(running, "a function completed, b function running", "b", "b function", "", Partial)
 
 	f(asks, "a function running, a/x function running a, a/x/y function completed a/x", "a", "a function", "", Partial)
 	f(asks, "a function running, a/x function running a, a/x/y function completed a/x", "", "b function", "", Repeats)
 
 	f(queued, "a sleep completed, b function completed", "", "c sleep", "", Repeats)
-	f(queued, "a function completed, b sleep waiting", "", "c sleep", "", Partial)
 
 	f(queued, "a function completed, b question completed", "a", "", "KeyError", Fails)
 	f(queued, "a function completed, b question completed", "a b", "", "Denied", FailsLater)
-	f(queued, "a function completed, b question completed", "b", "", "Denied", FailsLater)
 	f(asks, "a function completed, b question waiting", "a b", "", "KeyError", Fails)
 	f(queued, "a function completed", "a", "", api.ErrorTimeout, Unchecked)
+}
+
+func TestUnreachedSteps(t *testing.T) {
+	f := func(end api.TaskCall, otherInput []string, allowed []Verdict, want Verdict, wantReason string) {
+		t.Helper()
+		run := &trial{end: end, trace: &replaying.Trace{Reached: []string{"mail"}, OtherInput: otherInput}}
+		for i, name := range []string{"charge", "mail", "fee"} {
+			run.steps = append(run.steps, api.Step{Number: i + 1, Name: name, Kind: api.StepFunction, Status: api.StepCompleted})
+		}
+		if got := judge(run, allowed...); got.Verdict != want || !strings.Contains(got.Reason, wantReason) {
+			t.Errorf("got %s (%s), want %s (%s)", got.Verdict, got.Reason, want, wantReason)
+		}
+	}
+	waits := api.TaskCall{Kind: api.CallRelease, WaitFor: []string{"review"}}
+	followUp := api.Effects{Tasks: map[string][]api.NewTask{"payments": {{}}}}
+
+	f(waits, nil, nil, Unreached, `stops at "review" without the finished steps ["charge" "fee"]`)
+	f(api.TaskCall{Kind: api.CallComplete}, nil, nil, GoesOn, "")
+	f(api.TaskCall{Kind: api.CallComplete, Effects: followUp}, nil, nil, Unreached, "")
+
+	// An allowed verdict hides no other.
+	f(waits, []string{"mail"}, []Verdict{OtherInput}, Unreached, "")
+	f(waits, []string{"mail"}, []Verdict{Unreached}, OtherInput, "")
 }
 
 // entries splits a list at its commas, and each entry into the given number of fields.
