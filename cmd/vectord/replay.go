@@ -28,6 +28,8 @@ type replayCmd struct {
 	Tag   []string `help:"Only tasks with this tag; repeatable." sep:"none"`
 	Where []string `help:"Only tasks with this value, such as payload.user=7; repeatable." sep:"none" placeholder:"PATH=VALUE"`
 
+	SkipFailed bool `help:"Leave out failed tasks, if you will not redrive them."`
+
 	Allow        []replay.Verdict `help:"Exit with 0 despite these verdicts." placeholder:"VERDICT" enum:"repeats,parked,other-input,fails,no-function,unreached,unchecked"`
 	FailFast     bool             `help:"Stop after the first verdict that makes the exit code 1."`
 	StartTimeout time.Duration    `help:"How long the program may take to start its worker." default:"1m"`
@@ -45,8 +47,9 @@ func (replayCmd) Help() string {
     vectord replay --queue orders -- python worker.py
     vectord replay --queue orders --url https://db.example.com/teams/shop --json -- node worker.js
 
-Starts the program against a stand-in for the server, which gives it the queue's unfinished tasks that have steps. No step's
-function runs, and the server gets no write, so a key for reading is enough. Code outside of steps does run.
+Starts the program against a stand-in for the server, which gives it the queue's unfinished tasks that have steps, and its
+failed ones as after a redrive. No step's function runs, and the server gets no write, so a key for reading is enough. Code
+outside of steps does run.
 
 The exit code is 1 if a task has one of these verdicts:
 
@@ -112,7 +115,7 @@ func (c *replayCmd) Run(s *session) error {
 
 func (c *replayCmd) options() (o replay.Options, err error) {
 	o = replay.Options{Program: c.Program, Environ: os.Environ(), StartTimeout: c.StartTimeout, TaskTimeout: c.Timeout}
-	o.Allowed = c.Allow
+	o.Allowed, o.SkipFailed = c.Allow, c.SkipFailed
 	o.StopsAt = func(v replay.Verdict) bool { return c.FailFast && c.blocks(v) }
 
 	selection := taskSelection{Queue: c.Queue, Type: c.Type, Tag: c.Tag, Where: c.Where}

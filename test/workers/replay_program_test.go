@@ -98,6 +98,7 @@ func (p *replayProgram) functions() map[string][]action {
 		}},
 		"renamed":          {stepOf(payment, p.charge, usual), finish},
 		"rewritten":        {stepOf(payment, either(p.New, p.pay, p.charge), usual), finish},
+		"declined":         {stepOf(payment, either(p.New, p.pay, p.charge), usual), stepOf("ship", p.decline, usual)},
 		"declared_renamed": {stepOf(payment, p.charge, worker.StepOptions{Input: 950, RenamedFrom: either(p.New, "charge", "")}), finish},
 		"declared_new":     {either(p.New, stepOf("fee", p.pay, worker.StepOptions{New: true}), nothing), charge, finish},
 		"moved":            {either(p.New, inTurn(askFor("approval"), stepOf(payment, p.pay, usual)), inTurn(charge, finish))},
@@ -162,6 +163,10 @@ func (p *replayProgram) ship(context.Context) (any, error)   { return nil, p.eff
 
 func (p *replayProgram) receipt(context.Context) (r struct{ ID string }, _ error) {
 	return r, p.effect("receipt")
+}
+
+func (p *replayProgram) decline(context.Context) (any, error) {
+	return nil, &worker.Fail{Code: "declined", Err: p.effect("decline")}
 }
 
 func (p *replayProgram) hang(ctx context.Context) (any, error) {

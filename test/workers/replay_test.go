@@ -62,6 +62,7 @@ func TestReplayInGo(t *testing.T) {
 	s.checkVerdicts()
 
 	t.Run("report", func(t *testing.T) { s.in(t).checkReport() })
+	t.Run("failed task", func(t *testing.T) { newReplayScene(t, startGuardedServer(t), s.program...).checkFailedTask() })
 	t.Run("programs that do not do their part", func(t *testing.T) { s.in(t).checkBadPrograms() })
 }
 
@@ -342,6 +343,28 @@ func (s *replayScene) checkReport() {
 
 	s.config.Queue = "ordres"
 	s.expect(1, `"ordres"`)
+}
+
+// checkFailedTask replays the function "declined", which only the Go program has. It charges, and
+// then fails in a step. The new code has rewritten the charge.
+func (s *replayScene) checkFailedTask() {
+	id := s.submit("declined")
+	old := s.startOldProgram()
+	testutil.Eventually(s.t, "the task fails", func() bool {
+		task, err := s.client.Tasks().Get(s.t.Context(), id)
+		return err == nil && task.Status == api.TaskFailed
+	})
+	old.Kill()
+	before := s.world()
+
+	s.expect(0, "replayed 1 task: 1 goes-on\n") // with the stored error, it would be fails-later
+	s.config.New, s.config.Version = true, "2"
+	s.expect(1, `"payment" would begin, but the stored "charge" is not reached`)
+	s.expect(0, "no unfinished tasks with steps\n", "--skip-failed")
+
+	if after := s.world(); after != before {
+		s.t.Errorf("the replays have had effects; before:\n%s\nafter:\n%s", before, after)
+	}
 }
 
 func (s *replayScene) checkBadPrograms() {

@@ -1,4 +1,4 @@
-// Package replay runs a worker's program on the unfinished tasks of a queue, without effects.
+// Package replay runs a worker's program on a queue's unfinished and failed tasks, without effects.
 //
 // The program is the user's own. A variable of its environment leads all its clients to a stand-in
 // for the server, which passes reads on and refuses writes. The stand-in leases copies of the real
@@ -40,7 +40,8 @@ type Options struct {
 	APIKey     string // needs to permit only reading
 	HTTPClient *http.Client
 
-	Select api.TaskScroll // the queue, and which of its tasks
+	Select     api.TaskScroll // the queue, and which of its tasks
+	SkipFailed bool           // leaves out the failed tasks, which are otherwise replayed as after a redrive
 
 	Program []string  // the command that starts the workers, and its arguments
 	Environ []string  // of the program
@@ -61,8 +62,9 @@ type Result struct {
 	Writes   []string  // the first few writes that the program has tried, each with its method and path
 }
 
-// Run replays the selected tasks that have steps and have not ended. It starts the program only if
-// there are any, and always stops it. After an error, the result has the findings so far.
+// Run replays the selected tasks that have steps, and are unfinished or failed. It starts the
+// program only if there are any, and always stops it. After an error, the result has the findings
+// so far.
 func Run(ctx context.Context, o Options) (Result, error) {
 	server, err := client.New(o.URL, client.Options{APIKey: o.APIKey, HTTPClient: o.HTTPClient})
 	if err != nil {
@@ -71,7 +73,7 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	if _, err := server.Queues().Get(ctx, o.Select.Queue); err != nil { // a misspelled queue must not pass
 		return Result{}, err
 	}
-	tasks, err := list(ctx, server, o.Select)
+	tasks, err := list(ctx, server, o.Select, o.SkipFailed)
 	if err != nil || len(tasks) == 0 {
 		return Result{}, err
 	}

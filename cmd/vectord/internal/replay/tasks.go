@@ -31,8 +31,8 @@ func listedOf(t *api.Task) listed {
 	return listed{id: t.ID, status: t.Status, function: cmp.Or(t.Function, t.Type), tags: t.Tags}
 }
 
-// list returns the selected tasks that have steps and have not ended.
-func list(ctx context.Context, server *client.Client, s api.TaskScroll) (all []listed, err error) {
+// list returns the selected tasks with steps that are unfinished or failed.
+func list(ctx context.Context, server *client.Client, s api.TaskScroll, skipFailed bool) (all []listed, err error) {
 	filter, err := api.ParseFilter([]byte(`{"must": [{"key": "steps", "range": {"gt": 0}}]}`))
 	if err != nil {
 		return nil, err
@@ -41,6 +41,9 @@ func list(ctx context.Context, server *client.Client, s api.TaskScroll) (all []l
 		filter.Must = slices.Concat(filter.Must, s.Filter.Must)
 	}
 	s.Filter, s.Status, s.Limit = filter, unfinished, api.MaxTaskBatch
+	if !skipFailed {
+		s.Status = append(slices.Clone(unfinished), api.TaskFailed)
+	}
 
 	for {
 		tasks, next, err := server.Tasks().Scroll(ctx, s)
@@ -130,6 +133,9 @@ func load(ctx context.Context, server *client.Client, task listed) (t *trial, er
 		return nil, err
 	}
 	t.status = t.task.Status
+	if t.status == api.TaskFailed {
+		t.redrive()
+	}
 
 	parents := reqctx.LeaseParents{Room: api.MaxParentBytes, Parent: func(id api.TaskID) (api.Parent, error) {
 		return loadParent(ctx, server, id)
@@ -139,6 +145,31 @@ func load(ctx context.Context, server *client.Client, task listed) (t *trial, er
 	}
 	t.task.Parents = parents.Parents(task.id)
 	return t, nil
+}
+
+// redrive changes the copy of a failed task as the scheduler's retrySteps would change the task:
+// the failed steps that nothing has handled are tried again.
+//
+// A task that has undone work only goes on undoing. A key for reading can tell that only from a
+// step after the deadline. So a cancelled task goes forward here, and misses its undo steps.
+func (t *trial) redrive() {
+	isLate := func(step api.Step) bool { return step.StartedAt >= t.task.Deadline }
+	t.task.Undoing = t.task.Deadline != 0 && slices.ContainsFunc(t.steps, isLate)
+	t.task.Status, t.task.Deadline = api.TaskQueued, 0
+
+	var steps []api.Step
+	for _, step := range t.steps {
+		isRetried := step.Status == api.StepFailed && step.HandledBy == 0
+		if isRetried && (step.Kind == api.StepFunction || !t.task.Undoing) {
+			if isWait(step.Kind) {
+				continue // it begins anew
+			}
+			step.Status, step.Error, step.Result, step.ResultBytes = api.StepWaiting, nil, nil, 0
+			step.EndedAt, step.Until, step.Failures, step.Order = 0, 0, 0, 0
+		}
+		steps = append(steps, step)
+	}
+	t.steps = steps
 }
 
 // loadParent returns an empty outcome for a task that a real lease would leave out.

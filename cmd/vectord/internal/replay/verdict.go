@@ -62,8 +62,8 @@ func noFunction(task listed) Finding {
 	return newFinding(task, NoFunction, "", "no worker of the program %s", wanted)
 }
 
-// judge returns the finding for a run that has ended. If several apply, it prefers one that blocks
-// and is not allowed, so that allowing one verdict does not hide another.
+// judge returns the finding for a run that has ended. It prefers a verdict that blocks and is not
+// allowed, so that allowing one verdict does not hide another.
 func judge(t *trial, allowed ...Verdict) Finding {
 	switch end := &t.end; {
 	case end.Park:
@@ -281,11 +281,9 @@ func (r *run) leftBehind() (Finding, bool) {
 		"check that no later step repeats them under another name", r.stop(), named), true
 }
 
-// endsTask reports whether the task would end without a further step, child or follow-up task.
+// endsTask reports whether the task would complete without a further step or a follow-up task.
 func (r *run) endsTask() bool {
-	completes := r.end.Kind == api.CallComplete && len(r.end.Effects.Tasks) == 0
-	hasUndone := r.task.Undoing && r.end.Error.Code == api.ErrorCancelled
-	return len(r.begun) == 0 && (completes || hasUndone)
+	return r.end.Kind == api.CallComplete && len(r.begun) == 0 && len(r.end.Effects.Tasks) == 0
 }
 
 // waitsForPermit reports whether a peer may have kept the run from a stored step; see isPeer.

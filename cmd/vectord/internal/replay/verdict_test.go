@@ -99,6 +99,42 @@ func TestUnreachedSteps(t *testing.T) {
 	f(waits, []string{"mail"}, []Verdict{Unreached}, OtherInput, "")
 }
 
+func TestRedriveRetriesUnhandledSteps(t *testing.T) {
+	f := func(kind api.StepKind, handledBy int, want api.StepStatus) {
+		t.Helper()
+		run := &trial{steps: []api.Step{{Number: 1, Kind: kind, Status: api.StepFailed, HandledBy: handledBy}}}
+		run.redrive()
+
+		var got api.StepStatus // empty: the step is forgotten
+		if len(run.steps) > 0 {
+			got = run.steps[0].Status
+		}
+		if got != want {
+			t.Errorf("got the status %q, want %q", got, want)
+		}
+	}
+	f(api.StepFunction, 0, api.StepWaiting)
+	f(api.StepTask, 0, api.StepWaiting)
+	f(api.StepQuestion, 0, "")
+	f(api.StepFunction, 2, api.StepFailed)
+	f(api.StepQuestion, 2, api.StepFailed)
+}
+
+func TestRedriveGoesOnUndoing(t *testing.T) {
+	f := func(deadline, startedAt api.Timestamp, want bool) {
+		t.Helper()
+		run := &trial{steps: []api.Step{{StartedAt: startedAt}}}
+		run.task.Deadline = deadline
+		run.redrive()
+		if run.task.Undoing != want || run.task.Deadline != 0 {
+			t.Errorf("got undoing %t and the deadline %d, want %t and none", run.task.Undoing, run.task.Deadline, want)
+		}
+	}
+	f(0, 5, false)
+	f(9, 5, false)
+	f(9, 10, true)
+}
+
 // entries splits a list at its commas, and each entry into the given number of fields.
 func entries(list string, fields int) (all [][]string) {
 	for entry := range strings.SplitSeq(list, ",") {
