@@ -72,7 +72,7 @@ type commands struct {
 	Schedules schedulesCmd `cmd:"" group:"tasks" help:"Submit a task at fixed times."`
 	Queues    queuesCmd    `cmd:"" group:"tasks" help:"List, pause and resume queues."`
 	Agents    agentsCmd    `cmd:"" group:"tasks" help:"List and drain agents."`
-	Replay    replayCmd    `cmd:"" group:"tasks" help:"Try new code on a queue's unfinished tasks without effects, before you deploy it."`
+	Replay    replayCmd    `cmd:"" group:"tasks" help:"Try new code on a queue's unfinished and failed tasks without effects, before you deploy it."`
 
 	Collections collectionsCmd `cmd:"" group:"vectors" help:"Create, list, show and delete collections."`
 	Export      exportCmd      `cmd:"" group:"vectors" help:"Write a collection to a Parquet or JSON lines file."`
