@@ -355,8 +355,9 @@ func (p *pairs) plantInTasks(team string) {
 	send("PUT", `/queues/planted {"routing": {"fallback": "any"}, "cancel_grace_seconds": 0}`, nil)
 	send("PUT", `/agents/planter {"queues": ["planted"], "capacity": 9, "texts": ["repairs"], "lease_ttl_seconds": 3600}`, nil)
 
+	send("PUT", "/states/kettle-of-a-letter?as_tenant=acme "+word, nil)
 	submit(`"payload": "kettle", "metadata": {"kettle": 1}, "idempotency_key": "kettle", "type": "kettle", ` +
-		`"state_refs": ["kettle-of-a-task"]`)
+		`"state_refs": ["kettle-of-a-letter"]`)
 	id, call := lease()
 	call("heartbeat", `"progress": "kettle", "output": [{"chunk": "kettle"}, {"log": "kettle"}], `+
 		`"steps": [{"name": "kettle", "input": "kettle", "result": "kettle"}, {"name": "asks", "question": "kettle"}]`)
