@@ -322,7 +322,7 @@ type StepList struct {
 	Known []StepRange
 	// WithoutResults leaves out results, inputs, and questions of more than MaxStepInputBytes.
 	WithoutResults bool
-	// Attempt is that of the agent which replays the steps; 0: the reader does not. A wait that has
+	// Attempt numbers the attempt that replays the steps; 0: the reader does not. A wait that has
 	// ended during this attempt is then listed as waiting, because its turn is in the next one.
 	Attempt int
 }

@@ -9,7 +9,7 @@ import (
 
 // This file records in which order a function gets the outcomes of its steps, so that a replay can
 // keep that order. A function gets the outcome of a function step when the agent has reported it.
-// It gets that of a wait only in its next attempt, however early the wait has ended. So each
+// It gets a wait's outcome only in its next attempt, however early the wait has ended. So each
 // attempt has a range of orders: its function steps count from the start, and waits share the end.
 
 // ordersPerAttempt is the length of that range. An attempt ends at most api.MaxSteps steps.

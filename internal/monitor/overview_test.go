@@ -132,7 +132,9 @@ func TestWarnings(t *testing.T) {
 	f(queue(func(c *api.QueueConfig) { c.MaxDepth, c.MaxOverflow = 1, 1 }, 1, api.TaskQueued, 2), LevelError,
 		"/queues/mail", `Queue "mail" is full and refuses new tasks.`)
 	f(queue(usual, 1, api.TaskFailed, 2), LevelWarning, "/queues/mail/dead_letters", `2 tasks of queue "mail" failed.`)
-	crowded := func(w *warnings) { w.addQueue(&api.QueueInfo{Name: "mail", DeadLetterWarning: "dead letters take 90 %"}) }
+	crowded := func(w *warnings) {
+		w.addQueue(&api.QueueInfo{Name: "mail", DeadLetterWarning: "dead letters take 90 %"})
+	}
 	f(crowded, LevelWarning, "/queues/mail/dead_letters", `In queue "mail", dead letters take 90 %.`)
 	f(queue(usual, 1, api.TaskInputRequired, 1), LevelWarning, "/queues/mail",
 		`Somebody must answer the questions of 1 task in queue "mail".`)
